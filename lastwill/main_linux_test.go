@@ -351,6 +351,8 @@ func sameFolder(t *testing.T) {
 	s.signal(s.child, unix.SIGKILL)
 	s.signal(s.parent.Process.Pid, unix.SIGKILL)
 	_ = s.parent.Wait()
+	for s.lines.Scan() { // until the child closes its files, however long it waits for its turn to
+	}
 	again := startService(t, dir, addr) // which acquires the same keys
 	again.signal(again.parent.Process.Pid, unix.SIGTERM)
 	again.says("stopping")

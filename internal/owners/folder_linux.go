@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -54,10 +55,25 @@ var ErrAlive = errors.New("a process that used this folder before still runs, or
 // what it starts, which are numbered from 0 on.
 const leastInherited = 100
 
+// A process that was killed takes a moment to end, and whoever starts the next one knows only its
+// parent. It is waited for as long as the node waits for its own lock.
+const (
+	lockWait  = time.Second
+	lockPause = 10 * time.Millisecond
+)
+
 // Open opens a data folder, which it makes if need be, and writes the owners of this
 // process there. It returns nil if they are not to be written down. To open it again returns the
-// same Folder.
+// same Folder. While another process has the lock it blocks, and after a second returns [ErrAlive].
 func Open(dir string) (*Folder, error) {
+	for began := time.Now(); ; time.Sleep(lockPause) {
+		if f, err := tryOpen(dir); !errors.Is(err, ErrAlive) || time.Since(began) > lockWait {
+			return f, err
+		}
+	}
+}
+
+func tryOpen(dir string) (*Folder, error) {
 	process.mu.Lock()
 	defer process.mu.Unlock()
 	if !process.enabled {

@@ -12,7 +12,9 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -81,6 +83,7 @@ func TestStories(t *testing.T) {
 	for name, story := range map[string]func(*testing.T){
 		"dead owners are known":     deadOwnersAreKnown,
 		"dead owners add up":        deadOwnersAddUp,
+		"the dying are waited for":  dyingAreWaitedFor,
 		"what they started counts":  whatTheyStartedCounts,
 		"other files prove nothing": otherFilesProveNothing,
 	} {
@@ -117,6 +120,26 @@ func deadOwnersAddUp(t *testing.T) {
 	if dead := mustOpen(t, dir).Dead(); !slices.Equal(dead, []string{"r1/a", "r1/b"}) {
 		t.Errorf("dead: %q", dead)
 	}
+}
+
+// A process may be started when the one before it was killed and has yet to let go of the lock.
+func dyingAreWaitedFor(t *testing.T) {
+	dir := t.TempDir()
+	startWriter(t, dir, "r1/a")()
+	dying, err := os.Open(filepath.Join(dir, fileName))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer dying.Close()
+	if err := syscall.Flock(int(dying.Fd()), syscall.LOCK_EX); err != nil {
+		t.Fatal(err)
+	}
+	synctest.Test(t, func(t *testing.T) {
+		time.AfterFunc(500*time.Millisecond, func() { _ = dying.Close() })
+		if dead := mustOpen(t, dir).Dead(); !slices.Equal(dead, []string{"r1/a"}) {
+			t.Errorf("dead: %q", dead)
+		}
+	})
 }
 
 // Nobody is taken for dead while something that he started runs.
