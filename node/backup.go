@@ -15,7 +15,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -444,7 +443,7 @@ func (n *Node) checkRestoredTwice(ctx context.Context) error {
 	}
 	var others sync.Map
 	for begun := time.Now(); ; pause(ctx, bootstrapPoll) {
-		there := n.lookBeside(ctx, self, &others)
+		n.lookBeside(ctx, self, &others)
 		var other *wire.Hello
 		for _, found := range others.Range {
 			other = found.(*wire.Hello)
@@ -454,11 +453,11 @@ func (n *Node) checkRestoredTwice(ctx context.Context) error {
 		}
 		if newcomer && self.ClusterID < other.ClusterID || time.Since(begun) >= patience {
 			var err error
-			if newcomer && there { // one that fell silent may have given way, and be gone
+			if newcomer { // also if the other has fallen silent: the next start would know nothing of it
 				err = n.changeIdentity(func(i *identity) error { i.Removed = true; return nil })
 			}
 			return errors.Join(err, fmt.Errorf("two clusters were restored from backups of one: %s, which this node's data is of, and %s, to which %s belongs; of the two only one may run: "+
-				"to let this node join the other one, empty its data folder and start it with the same flags", self.ClusterID, other.ClusterID, other.NodeID))
+				"to let this node join the other one, empty its data folder and start it with the same flags; if neither starts any more, restore again, on one node only", self.ClusterID, other.ClusterID, other.NodeID))
 		}
 	}
 }
@@ -466,8 +465,7 @@ func (n *Node) checkRestoredTwice(ctx context.Context) error {
 // lookBeside notes, by address, the nodes that the config names and that belong to another
 // cluster with a predecessor of this one's. One that was seen has gone when somebody else
 // is there, or nobody takes a connection: one that doesn't answer may still be there.
-func (n *Node) lookBeside(ctx context.Context, self identity, others *sync.Map) (there bool) {
-	var seen atomic.Bool
+func (n *Node) lookBeside(ctx context.Context, self identity, others *sync.Map) {
 	var visits sync.WaitGroup
 	for _, addr := range n.cfg.addrs() {
 		visits.Go(func() {
@@ -478,14 +476,12 @@ func (n *Node) lookBeside(ctx context.Context, self identity, others *sync.Map) 
 			case answered && refused.Code == wire.CodeOtherCluster && !slices.Contains(self.Predecessors, refused.Peer.ClusterID) && // an old node gives way itself
 				slices.ContainsFunc(self.Predecessors, func(cluster string) bool { return slices.Contains(refused.Peer.Predecessors, cluster) }):
 				others.Store(addr, &refused.Peer)
-				seen.Store(true)
 			case answered || err == nil || errors.Is(err, syscall.ECONNREFUSED):
 				others.Delete(addr)
 			}
 		})
 	}
 	visits.Wait()
-	return seen.Load()
 }
 
 // restoredAddr stands for the address of the restored node until it is started

@@ -585,11 +585,11 @@ func TestSilentRestoredNodeIsStillThere(t *testing.T) {
 		}
 		t.Fatal("n2 was started beside the other cluster")
 	}
-	// It may have been the other one that gave way.
-	c.nodes["n1"].Close()
-	c.change = nil
-	if err := c.open("n2").WaitReady(within(t, time.Minute)); err != nil {
-		t.Errorf("n2, once the other one is gone: %v", err)
+	if n, err = node.Open(within(t, time.Minute), c.config("n2")); err == nil {
+		n.Close()
+	}
+	if !errors.Is(err, node.ErrRemoved) {
+		t.Errorf("n2, started again while it can't reach the other cluster: %v; want that it has given way for good", err)
 	}
 }
 
