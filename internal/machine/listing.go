@@ -3,12 +3,12 @@ package machine
 import (
 	"context"
 	"fmt"
-	"iter"
 	"slices"
 	"sync"
 
 	"example.com/tenure"
 	"example.com/tenure/fsm"
+	"example.com/tenure/internal/watch"
 )
 
 // A page takes a look at every record. So only a few are made at a time, to leave the
@@ -89,25 +89,24 @@ func (m *Machine) list(ctx context.Context, l tenure.Listing) (tenure.Page, erro
 	}
 	var of *fsm.State
 	var scan fsm.Scan
-	var news iter.Seq[*tenure.Event]
+	var news watch.News
 	for {
 		m.mu.RLock()
-		if of != m.state { // at first, and when a snapshot replaced it
-			news = m.cfg.Ring.News()
+		// A key that changed since the last part may have moved to a slot that was looked at before. The
+		// scan begins anew when it is not known which did: after a snapshot, or more than the ring keeps.
+		if of != m.state || !news.Keys(func(key string) { of.Meet(&scan, key) }) {
 			of, scan = m.state, fsm.Scan{Prefix: l.Prefix, Owner: l.Owner, Cursor: l.Cursor, Limit: l.Limit}
 		}
 		if of.Scan(&scan, scanSlots) {
 			break
 		}
+		news = m.cfg.Ring.News()
 		m.mu.RUnlock()
 		if ctx.Err() != nil {
 			return tenure.Page{}, &tenure.UnavailableError{Reason: "the listing was not done", Err: ctx.Err()}
 		}
 	}
 	defer m.mu.RUnlock()
-	for e := range news { // a key may have moved to a slot that was looked at before
-		of.Meet(&scan, e.Record.Key)
-	}
 	found, next := scan.Page()
 	page := tenure.Page{Views: make([]tenure.View, len(found)), Cursor: next}
 	for i := range found {

@@ -89,8 +89,14 @@ func (i interrupted) Err() error {
 }
 
 // A listing of many records lets entries be applied before it is done, and shows a lock that
-// goes from one owner to the next meanwhile.
+// goes from one owner to the next meanwhile, also if more happens than the ring keeps.
 func TestLongListingLetsOthersIn(t *testing.T) {
+	for _, more := range []int{0, 100} {
+		t.Run(fmt.Sprint(more, " other changes"), func(t *testing.T) { listWhileALockMoves(t, more) })
+	}
+}
+
+func listWhileALockMoves(t *testing.T, more int) {
 	r := newReplica(t)
 	lock := func(key, owner string) fsm.Command {
 		return fsm.Command{Kind: fsm.Acquire, Key: key, Owner: owner, RequestID: "1", TTL: time.Minute, OneOff: true}
@@ -108,6 +114,9 @@ func TestLongListingLetsOthersIn(t *testing.T) {
 		if others++; others == 1 {
 			r.apply(1, end("first", "a")) // the lock's next place
 			r.apply(1, end("lock", "a"), lock("lock", "b"))
+			for i := range more {
+				r.apply(1, lock(fmt.Sprint("other", i), "a"))
+			}
 		}
 	}}, tenure.Listing{Prefix: "lock", Limit: 10})
 	if err != nil || len(page.Views) != 1 || page.Views[0].Record.Owner != "b" {

@@ -3,7 +3,6 @@ package watch
 import (
 	"errors"
 	"fmt"
-	"iter"
 	"sync/atomic"
 	"time"
 
@@ -146,19 +145,22 @@ func (r *Ring) since(index uint64) *entry {
 	}
 }
 
-// News returns the events that are appended from now on until it is ranged over, as far as the
-// ring still keeps them then. Append and Reset must not be called meanwhile.
-func (r *Ring) News() iter.Seq[*tenure.Event] {
-	start := r.newest.Load()
-	return func(yield func(*tenure.Event) bool) {
-		for e := start.next.Load(); e != nil; e = e.next.Load() {
-			for i := range e.events {
-				if !yield(&e.events[i]) {
-					return
-				}
-			}
+// News is what was appended to a ring since some instant.
+type News struct{ after *entry }
+
+// News begins now.
+func (r *Ring) News() News { return News{r.newest.Load()} }
+
+// Keys calls changed with the key of each event, or returns false if the ring no longer has
+// them all. Append and Reset must not be called meanwhile.
+func (n News) Keys(changed func(key string)) bool {
+	first := n.after.next.Load()
+	for e := first; e != nil; e = e.next.Load() {
+		for i := range e.events {
+			changed(e.events[i].Record.Key)
 		}
 	}
+	return first != dropped
 }
 
 // Close ends all watches, and returns once nothing of the ring runs. It can be
