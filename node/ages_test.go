@@ -2,6 +2,7 @@ package node_test
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -90,11 +91,7 @@ func TestExpiryIsToldAfterACut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSimulated(t, false)
 		defer s.close()
-		id, _ := s.leads()
-		leader, late := s.nodes[id], "n1"
-		if id == late {
-			late = "n2"
-		}
+		id, late := s.pair()
 		w, err := s.nodes[late].Watch(tenure.WatchOptions{Prefix: "k", Expiry: "k"})
 		if err != nil {
 			t.Fatal(err)
@@ -117,7 +114,7 @@ func TestExpiryIsToldAfterACut(t *testing.T) {
 		for i := range 5 {
 			key := fmt.Sprint("k", i)
 			heal := s.cut(late)
-			if _, err := acquire(t.Context(), leader, key, "dead", "1", ttl, 0); err != nil {
+			if _, err := acquire(t.Context(), s.nodes[id], key, "dead", "1", ttl, 0); err != nil {
 				t.Fatal(err)
 			}
 			granted := time.Now()
@@ -133,6 +130,79 @@ func TestExpiryIsToldAfterACut(t *testing.T) {
 			if took := time.Since(granted); took > ttl+1500*time.Millisecond {
 				t.Errorf("%s: who watches at the node that was cut off hears after %v that a tenure of %v has expired", key, took, ttl)
 			}
+		}
+	})
+}
+
+// What a leader has tried to send since a node went down says nothing of how far the log is now.
+func TestRestartedNodeIsNoNewerThanItSays(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSimulated(t, false)
+		defer s.close()
+		id, late := s.pair()
+		grant := func(key, owner string, ttl time.Duration) {
+			if _, err := acquire(t.Context(), s.nodes[id], key, owner, "1", ttl, 0); err != nil {
+				t.Fatal(err)
+			}
+		}
+		grant("k", "old", 5*time.Second)
+		time.Sleep(time.Second)
+		s.nodes[late].Close()
+		time.Sleep(10 * time.Second)
+		for i := range 1000 {
+			grant(fmt.Sprint(strings.Repeat("x", 100), i), "r1", time.Minute)
+		}
+		grant("k", "new", 2*time.Minute)
+		granted := time.Now()
+		time.Sleep(time.Minute)
+		s.net.Throttle(id, late, 100_000) // it takes a while to catch up
+		n := s.open(late)
+		for begun := time.Now(); time.Since(begun) < time.Minute; time.Sleep(time.Millisecond) {
+			ready := n.Ready() == nil
+			switch o := n.Owner("k"); {
+			case o.Owner == "new" && ready:
+				return
+			case o.Owner != "new" && o.Age >= 0:
+				t.Fatalf("%v after the key went to another: %+v; ready: %t", time.Since(granted), o, ready)
+			}
+		}
+		t.Fatal("it never catches up")
+	})
+}
+
+// A watch at a node whose link stalls again and again tells that a tenure has expired.
+func TestExpiryIsToldOverALinkThatStalls(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSimulated(t, false)
+		defer s.close()
+		id, late := s.pair()
+		w, err := s.nodes[late].Watch(tenure.WatchOptions{Prefix: "k", Expiry: "k"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer w.Close()
+		const ttl = 5 * time.Second
+		if _, err := acquire(t.Context(), s.nodes[id], "k", "dead", "1", ttl, 0); err != nil {
+			t.Fatal(err)
+		}
+		granted, told := time.Now(), make(chan time.Duration, 1)
+		go func() {
+			for e, err := w.Next(t.Context()); err == nil; e, err = w.Next(t.Context()) {
+				if e.Kind == tenure.EventExpired {
+					told <- time.Since(granted)
+					return
+				}
+			}
+		}()
+		time.Sleep(2 * time.Second)
+		for range 5 {
+			heal := s.cut(late)
+			time.Sleep(1500 * time.Millisecond)
+			heal()
+			time.Sleep(500 * time.Millisecond)
+		}
+		if took := <-told; took > ttl+1500*time.Millisecond {
+			t.Errorf("told after %v that a tenure of %v has expired", took, ttl)
 		}
 	})
 }

@@ -195,13 +195,14 @@ type simulated struct {
 	net     *virtual.Net
 	hosts   map[string]*virtual.Host
 	nodes   map[string]*node.Node
+	configs map[string]node.Config
 	refuses atomic.Pointer[string] // the address that refuses all, as a proxy may
 }
 
 const patience = node.DefaultElectionTimeout
 
 func newSimulated(t *testing.T, proxied bool) *simulated {
-	c := &simulated{t: t, net: virtual.NewNet(1), hosts: make(map[string]*virtual.Host), nodes: make(map[string]*node.Node)}
+	c := &simulated{t: t, net: virtual.NewNet(1), hosts: make(map[string]*virtual.Host), nodes: make(map[string]*node.Node), configs: make(map[string]node.Config)}
 	var peers []node.Peer
 	for i := range 3 {
 		id := fmt.Sprint("n", i+1)
@@ -209,14 +210,11 @@ func newSimulated(t *testing.T, proxied bool) *simulated {
 	}
 	for _, p := range peers {
 		c.hosts[p.ID] = c.net.Host(p.ID)
-		n, err := node.Open(t.Context(), node.Config{
+		c.configs[p.ID] = node.Config{
 			ID: p.ID, Listen: p.Addr, Peers: peers, Storage: node.MemoryStorage(), Network: proxy{c.hosts[p.ID], c},
 			Proxied: proxied, Logger: testLogger(),
-		})
-		if err != nil {
-			t.Fatal(err)
 		}
-		c.nodes[p.ID] = n
+		c.open(p.ID)
 	}
 	for id, n := range c.nodes {
 		if err := n.WaitReady(t.Context()); err != nil {
@@ -224,6 +222,24 @@ func newSimulated(t *testing.T, proxied bool) *simulated {
 		}
 	}
 	return c
+}
+
+// open starts a node, with the data that it had if it ran before.
+func (c *simulated) open(id string) *node.Node {
+	n, err := node.Open(c.t.Context(), c.configs[id])
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	c.nodes[id] = n
+	return n
+}
+
+// pair returns the leader and one of its followers.
+func (c *simulated) pair() (leader, follower string) {
+	if leader, _ = c.leads(); leader == "n1" {
+		return leader, "n2"
+	}
+	return leader, "n1"
 }
 
 func (c *simulated) close() {

@@ -74,7 +74,7 @@ type freshness struct {
 	// node hears more before it has applied what it heard.
 	next, last mark
 	heard      bool // next is not applied yet
-	// upTo is the newest heardAt whose commit index was applied since.
+	// upTo is the time of the newest mark that was applied.
 	upTo    time.Duration
 	reached bool
 	// followed is the newest upTo of a follower, and steady is from when on that has
@@ -272,11 +272,6 @@ func (n *Node) Watch(o tenure.WatchOptions) (tenure.Watch, error) {
 	if o.Expiry == "" {
 		return w, nil
 	}
-	age := func() time.Duration {
-		if n.cfg.Clock.Now()-n.steadySince() < mostLate { // the others have yet to say how old the grants are
-			return -1
-		}
-		return n.age()
-	}
+	age := func() (time.Duration, bool) { return n.age(), n.cfg.Clock.Now()-n.steadySince() < mostLate }
 	return expiry.Watch(w, n.cfg.Clock, o.Expiry, n.machine, age), nil
 }

@@ -177,5 +177,5 @@ func (s *Store) Watch(o tenure.WatchOptions) (tenure.Watch, error) {
 	if o.Expiry == "" {
 		return w, nil
 	}
-	return expiry.Watch(w, s.clock, o.Expiry, s.machine, func() time.Duration { return 0 }), nil
+	return expiry.Watch(w, s.clock, o.Expiry, s.machine, func() (time.Duration, bool) { return 0, false }), nil
 }

@@ -42,11 +42,15 @@ type Records interface {
 	View(key string) tenure.View
 }
 
+// Age tells how old the records may be, or something negative: who hears of no renewals would
+// find that all have expired. While their server is learning from others for how long they have
+// seen each grant, a tenure may turn out to expire sooner than it seemed.
+type Age func() (age time.Duration, learning bool)
+
 // Watch returns a watch that sees what w sees and, of the keys that start with
 // prefix, which tenures are overdue, expired or renewed after that. w has to see
-// these keys. The clock is the one that judges, and age tells how old the records may be,
-// or something negative: who hears of no renewals would find that all have expired.
-func Watch(w tenure.Watch, clock tenure.Clock, prefix string, records Records, age func() time.Duration) tenure.Watch {
+// these keys. The clock is the one that judges.
+func Watch(w tenure.Watch, clock tenure.Clock, prefix string, records Records, age Age) tenure.Watch {
 	return &watch{Watch: w, clock: clock, prefix: prefix, records: records, age: age}
 }
 
@@ -55,7 +59,7 @@ type watch struct {
 	clock   tenure.Clock
 	prefix  string
 	records Records
-	age     func() time.Duration
+	age     Age
 
 	blind   time.Duration     // until then nothing is judged: the records are old
 	told    map[string]judged // by key, of all tenures; nil if they have to be listed
@@ -217,7 +221,8 @@ func (w *watch) look(ctx context.Context) error {
 			return err
 		}
 	}
-	if age := w.age(); age < 0 || age > mostAge {
+	age, learning := w.age()
+	if age < 0 || age > mostAge {
 		w.blind = w.clock.Now() + waitForNews
 		return nil
 	}
@@ -238,6 +243,9 @@ func (w *watch) look(ctx context.Context) error {
 		now, again := judge(v, before)
 		if now.kind != before.kind && now.kind != 0 {
 			w.pending = append(w.pending, tenure.Event{Kind: now.kind, Record: v.Record})
+		}
+		if learning {
+			again = min(again, mostAge)
 		}
 		now.at = start + max(again, often)
 		w.plan(key, now)

@@ -196,7 +196,7 @@ func TestOldRecordsAreNotJudged(t *testing.T) {
 			t.Fatal(err)
 		}
 		var age atomic.Int64
-		w := expiry.Watch(changes, tenure.MonotonicClock(), "k", records{s}, func() time.Duration { return time.Duration(age.Load()) })
+		w := expiry.Watch(changes, tenure.MonotonicClock(), "k", records{s}, func() (time.Duration, bool) { return time.Duration(age.Load()), false })
 		defer w.Close()
 		s.Acquire(t.Context(), tenure.AcquireRequest{Owner: "o", Asks: []tenure.Ask{{Key: "k", RequestID: "1", TTL: time.Second}}})
 		if e, err := w.Next(t.Context()); err != nil || e.Kind != tenure.EventGranted {

@@ -191,11 +191,19 @@ func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, r
 	if isHeartbeat(req) {
 		return t.NetworkTransport.AppendEntries(id, target, req, resp)
 	}
-	err := t.reach(id, req.Term, func() error { return t.NetworkTransport.AppendEntries(id, target, req, resp) })
+	sent, tries := *req, 0
+	err := t.reach(id, req.Term, func() error {
+		if tries++; tries > 1 {
+			// How far the log was committed when the peer went away, perhaps hours ago: with that
+			// much it would take itself to have caught up. Raft's next request has the present index.
+			sent.LeaderCommitIndex = 0
+		}
+		return t.NetworkTransport.AppendEntries(id, target, &sent, resp)
+	})
 	if err != nil || !resp.Success {
 		return err
 	}
-	if req.PrevLogEntry+uint64(len(req.Entries)) >= req.LeaderCommitIndex {
+	if tries == 1 && req.PrevLogEntry+uint64(len(req.Entries)) >= req.LeaderCommitIndex {
 		t.current.Store(id, time.Now())
 	}
 	if len(req.Entries) == 0 || t.config.Stored == nil {
