@@ -137,6 +137,8 @@ func dispatch(args []string, env environment) int {
 	}
 	code, err := verb(args[1:], env)
 	switch {
+	case errors.Is(err, flag.ErrHelp):
+		return dispatch([]string{"help"}, env)
 	case errors.Is(err, errUsage):
 		fmt.Fprintf(env.stderr, "jepsen-lite %s: %v: see jepsen-lite help\n", args[0], err)
 		return exitUsage
