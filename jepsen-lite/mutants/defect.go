@@ -29,6 +29,8 @@ type Defect struct {
 	// Stories names the folder of the package whose stories expose the defect,
 	// for code that nothing in an arena reaches yet; "" if a plan does.
 	Stories string
+	// Story is the one of them that is told; "" is all.
+	Story string
 	// Virtual says why the defect shows in the virtual arena only, "" if it does
 	// with real processes as well.
 	Virtual string
@@ -163,6 +165,8 @@ func (d *Defect) set(field, value string) (err error) {
 		d.fixed, err = readPlan(value)
 	case "stories":
 		d.Stories, d.Seeds, d.Expects = value, 1, []string{Stories}
+	case "story":
+		d.Story = value
 	case "only-virtual":
 		d.Virtual = value
 	case "takes":

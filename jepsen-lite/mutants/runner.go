@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"text/tabwriter"
@@ -151,10 +152,18 @@ type Seen struct {
 // package expose.
 const Stories = "stories"
 
+// storiesTimeout ends stories that wait for what a defect keeps from happening. That is an error, and
+// no catch: it may as well be a slow host.
+const storiesTimeout = 5 * time.Minute
+
 // tellStories runs the stories of the defect's package, which binary has been
 // built of.
 func (s *Source) tellStories(ctx context.Context, binary string, d *Defect) (Seen, error) {
-	run := exec.CommandContext(ctx, binary, "-test.run", "^TestStories$")
+	which := "^TestStories$"
+	if d.Story != "" {
+		which += "/^" + regexp.QuoteMeta(d.Story) + "$"
+	}
+	run := exec.CommandContext(ctx, binary, "-test.run", which, "-test.failfast", "-test.timeout", storiesTimeout.String())
 	run.WaitDelay = time.Second
 	run.Dir = filepath.Join(s.root, filepath.FromSlash(d.Stories))
 	said, err := run.CombinedOutput()
