@@ -206,3 +206,42 @@ func TestExpiryIsToldOverALinkThatStalls(t *testing.T) {
 		}
 	})
 }
+
+// What waited for a node while it was away doesn't make it think that it has all renewals.
+func TestWhoIsBackTellsNoExpiryOfTheLiving(t *testing.T) {
+	for name, strike := range map[string]func(s *simulated, id string) (heal func()){
+		"cut off": (*simulated).cut,
+		"frozen":  func(s *simulated, id string) func() { s.hosts[id].Freeze(); return s.hosts[id].Thaw },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := newSimulated(t, false)
+				defer s.close()
+				id, late := s.pair()
+				renewFor := func(seconds int) {
+					for range seconds {
+						if _, err := acquire(t.Context(), s.nodes[id], "k", "living", "1", 3*time.Second, 0); err != nil {
+							t.Fatal(err)
+						}
+						time.Sleep(time.Second)
+					}
+				}
+				renewFor(3)
+				heal := strike(s, late)
+				renewFor(5)
+				s.net.Throttle(id, late, 10_000) // it takes a while to catch up
+				heal()
+				for range 1500 {
+					time.Sleep(time.Millisecond)
+					if o := s.nodes[late].Owner("k"); o.Expired && o.Age < time.Second {
+						t.Fatalf("of a tenure that was renewed all the time it says %+v", o)
+					}
+				}
+				time.Sleep(5 * time.Second)
+				if o := s.nodes[late].Owner("k"); o.Age > time.Second {
+					t.Errorf("it never catches up: %+v", o)
+				}
+			})
+		})
+	}
+}

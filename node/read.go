@@ -16,6 +16,7 @@ import (
 	"example.com/tenure/internal/leader"
 	"example.com/tenure/internal/route"
 	"example.com/tenure/internal/wire"
+	"example.com/tenure/node/internal/port"
 )
 
 // readIndex returns the index of an entry that was appended after the call
@@ -74,6 +75,7 @@ type freshness struct {
 	// node hears more before it has applied what it heard.
 	next, last mark
 	heard      bool // next is not applied yet
+	doubted    int  // how many marks were passed over since last
 	// upTo is the time of the newest mark that was applied.
 	upTo    time.Duration
 	reached bool
@@ -86,11 +88,20 @@ type freshness struct {
 // others for how long they have seen them.
 const mostLate = time.Second
 
+// mostWaiting is how many requests of a leader may have waited for a node that was cut off or
+// frozen: one on each connection that was open. They say how far the log was back then.
+const mostWaiting = port.MaxPool
+
 // hear notes what a leader says; applied is how far this node has applied.
 func (f *freshness) hear(now time.Duration, commit, applied uint64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.settle(applied)
+	if f.reached && now-f.last.at > mostLate && f.doubted < mostWaiting {
+		f.doubted++
+		return
+	}
+	f.doubted = 0
 	if f.last = (mark{now, commit}); !f.heard {
 		f.next, f.heard = f.last, true
 	}

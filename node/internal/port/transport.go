@@ -110,9 +110,9 @@ type Transport struct {
 	current sync.Map // see Current: a time.Time by raft.ServerID
 }
 
-// maxPool is how many idle connections are kept for each peer: one for
+// MaxPool is how many idle connections are kept for each peer: one for
 // heartbeats, one for entries, one for votes.
-const maxPool = 3
+const MaxPool = 3
 
 // NewTransport starts the port's transport for Raft. Streams of Raft's are
 // refused before. There is one at a time; closing the port closes its
@@ -129,7 +129,7 @@ func (p *Port) NewTransport(config TransportConfig) *Transport {
 	t.NetworkTransport = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream:                  t.streams,
 		ServerAddressProvider:   byID{},
-		MaxPool:                 maxPool,
+		MaxPool:                 MaxPool,
 		MaxRPCsInFlight:         1, // no pipelining: hashicorp/raft#612
 		Timeout:                 config.Timeout,
 		Logger:                  config.Logger,
@@ -279,7 +279,7 @@ func (t *Transport) RequestPreVote(id raft.ServerID, target raft.ServerAddress, 
 func (t *Transport) again(send func() error) error {
 	started := time.Now()
 	var undialled *dialError
-	for range maxPool {
+	for range MaxPool {
 		err := send()
 		if err == nil || errors.As(err, &undialled) || time.Since(started) > t.config.Timeout/4 {
 			return err

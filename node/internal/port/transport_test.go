@@ -232,7 +232,7 @@ func TestVoteOfANodeThatIsDown(t *testing.T) {
 		var resp raft.RequestVoteResponse
 		var started time.Time
 		var err error
-		for range maxPool + 1 {
+		for range MaxPool + 1 {
 			started = time.Now()
 			err = leader.transport.RequestVote(serverID(voter.id), raft.ServerAddress(addrOf(voter.id)), &raft.RequestVoteRequest{Term: 1}, &resp)
 		}
@@ -294,7 +294,7 @@ func TestRequestsWhileRaftHangs(t *testing.T) {
 		}
 		streams := 0
 		hung.conns.any(func(c *conn) bool { streams++; return false })
-		if streams > maxPool {
+		if streams > MaxPool {
 			t.Errorf("the peer's requests keep %d connections", streams)
 		}
 		go func() {
