@@ -446,12 +446,14 @@ func (n *Node) checkRestoredTwice(ctx context.Context) error {
 		n.lookBeside(ctx, self, &others)
 		var other *wire.Hello
 		for _, found := range others.Range {
-			other = found.(*wire.Hello)
+			if other == nil || !other.HasRun {
+				other = found.(*wire.Hello)
+			}
 		}
 		if other == nil || ctx.Err() != nil { // then not all were asked
 			return ctx.Err()
 		}
-		if newcomer && self.ClusterID < other.ClusterID || time.Since(begun) >= patience {
+		if newcomer && (other.HasRun || self.ClusterID < other.ClusterID) || time.Since(begun) >= patience {
 			var err error
 			if newcomer { // also if the other has fallen silent: the next start would know nothing of it
 				err = n.changeIdentity(func(i *identity) error { i.Removed = true; return nil })

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -449,9 +450,9 @@ func TestRestoredTwice(t *testing.T) {
 	}
 }
 
-// A client that meets the restored node that is about to give way goes on with the other one.
-func TestClientMeetsWhoGivesWay(t *testing.T) {
-	t.Parallel()
+// restoredTwice restores one backup as n1, which runs, and as n2, which has yet to be started.
+func restoredTwice(t *testing.T) *cluster {
+	t.Helper()
 	c := newCluster(t, 2)
 	ctx := within(t, time.Minute)
 	var file bytes.Buffer
@@ -468,11 +469,38 @@ func TestClientMeetsWhoGivesWay(t *testing.T) {
 		return restored.ClusterID
 	}
 	runs := restoreAs("n1")
-	for restoreAs("n2") < runs { // the lower one gives way at once, which a client rarely sees
+	for restoreAs("n2") < runs { // the lower one would give way to anybody
 	}
 	if err := c.open("n1").WaitReady(ctx); err != nil {
 		t.Fatal(err)
 	}
+	return c
+}
+
+// newcomers is a network on which no node says that it has run.
+type newcomers struct{ node.Network }
+
+func (n newcomers) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	conn, err := n.Network.Dial(ctx, addr)
+	if err != nil {
+		return nil, err
+	}
+	return newcomer{conn}, nil
+}
+
+type newcomer struct{ net.Conn }
+
+func (c newcomer) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	return copy(p, bytes.Replace(p[:n], []byte(`"HasRun":true`), []byte(`"HasRun":null`), 1)), err
+}
+
+// A client that meets the restored node that is about to give way goes on with the other one.
+func TestClientMeetsWhoGivesWay(t *testing.T) {
+	t.Parallel()
+	c := restoredTwice(t)
+	ctx := within(t, time.Minute)
+	c.change = func(cfg *node.Config) { cfg.Network = newcomers{node.TCP()} } // or it is gone before the client comes
 	gaveWay := make(chan error, 1)
 	go func() {
 		n, err := node.Open(ctx, c.config("n2"))
@@ -551,45 +579,34 @@ func openNode(t *testing.T, cfg node.Config) *node.Node {
 	return n
 }
 
-// A restored node that was seen, and doesn't answer for a while, may still be there: the
-// other one is not started beside it.
-func TestSilentRestoredNodeIsStillThere(t *testing.T) {
+// A restored node that has seen another one is not started when that one is away, then or later.
+func TestNewcomerGivesWayForGood(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 2)
-	var file bytes.Buffer
-	if _, err := c.leader().Backup(within(t, time.Minute), &file); err != nil {
-		t.Fatal(err)
-	}
-	c.close()
-	restoreAs := func(id string) string {
-		c.dirs[id] = filepath.Join(t.TempDir(), "data")
-		restored, err := restore(t, file.Bytes(), node.RestoreConfig{ID: id, Dir: c.dirs[id], HoldersStopped: true})
-		if err != nil {
-			t.Fatal(err)
-		}
-		return restored.ClusterID
-	}
-	runs := restoreAs("n1")
-	for restoreAs("n2") < runs { // which would give way at the first look
-	}
-	if err := c.open("n1").WaitReady(within(t, time.Minute)); err != nil {
-		t.Fatal(err)
-	}
-	network := &fading{Network: node.TCP(), addr: c.peers[0].Addr}
-	c.change = func(cfg *node.Config) { cfg.Network = network }
-	n, err := node.Open(within(t, time.Minute), c.config("n2"))
-	if err == nil {
-		n.Close()
-		if network.dials.Load() <= 5 {
-			t.Skip("n1 was not seen: it was too slow to answer")
-		}
-		t.Fatal("n2 was started beside the other cluster")
-	}
-	if n, err = node.Open(within(t, time.Minute), c.config("n2")); err == nil {
-		n.Close()
-	}
-	if !errors.Is(err, node.ErrRemoved) {
-		t.Errorf("n2, started again while it can't reach the other cluster: %v; want that it has given way for good", err)
+	for name, network := range map[string]*fading{
+		"to who has run, and is restarted": {Network: node.TCP(), then: syscall.ECONNREFUSED},
+		"to a newcomer that falls silent":  {Network: newcomers{node.TCP()}, then: os.ErrDeadlineExceeded},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c := restoredTwice(t)
+			network.addr = c.peers[0].Addr
+			c.change = func(cfg *node.Config) { cfg.Network = network }
+			n, err := node.Open(within(t, time.Minute), c.config("n2"))
+			if err == nil {
+				n.Close()
+				if network.dials.Load() <= answeredDials {
+					t.Skip("n1 was not seen: it was too slow to answer")
+				}
+				t.Fatal("n2 was started beside the other cluster")
+			}
+			c.nodes["n1"].Close()
+			if n, err = node.Open(within(t, time.Minute), c.config("n2")); err == nil {
+				n.Close()
+			}
+			if !errors.Is(err, node.ErrRemoved) {
+				t.Errorf("n2, started again while the other cluster is away: %v", err)
+			}
+		})
 	}
 }
 
@@ -597,13 +614,15 @@ func TestSilentRestoredNodeIsStillThere(t *testing.T) {
 type fading struct {
 	node.Network
 	addr  string
+	then  error
 	dials atomic.Int32
 }
 
+const answeredDials = 5
+
 func (f *fading) Dial(ctx context.Context, addr string) (net.Conn, error) {
-	if addr == f.addr && f.dials.Add(1) > 5 {
-		<-ctx.Done()
-		return nil, ctx.Err()
+	if addr == f.addr && f.dials.Add(1) > answeredDials {
+		return nil, f.then
 	}
 	return f.Network.Dial(ctx, addr)
 }

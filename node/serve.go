@@ -102,7 +102,8 @@ func (n *Node) turnedAway(r *wire.Refused) {
 // hello is what this node says of itself at the start of every connection.
 func (n *Node) hello() wire.Hello {
 	i := n.identity()
-	return wire.Hello{ClusterID: i.ClusterID, Predecessors: i.Predecessors, NodeID: i.ID, Incarnation: i.Incarnation, FormatVersion: fsm.FormatVersion}
+	hasRun := len(i.Predecessors) > 0 && (i.Addr != restoredAddr || n.raft.Load() != nil)
+	return wire.Hello{ClusterID: i.ClusterID, Predecessors: i.Predecessors, HasRun: hasRun, NodeID: i.ID, Incarnation: i.Incarnation, FormatVersion: fsm.FormatVersion}
 }
 
 // serveConn serves one connection of the framed protocol.

@@ -61,6 +61,8 @@ type Hello struct {
 	NodeID       string   `json:",omitzero"` // "" for a client
 	Incarnation  string   `json:",omitzero"` // "" for a client
 	Addr         string   `json:",omitzero"` // the advertised address, "" for a client
+	// HasRun says, of a node of a restored cluster, that this may have granted something.
+	HasRun bool `json:",omitzero"`
 	// FormatVersion is the newest version of a log entry that this end knows.
 	FormatVersion uint64
 	// ProtocolVersion is the newest that this end speaks. Encoding sets it.
