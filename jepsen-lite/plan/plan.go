@@ -62,6 +62,12 @@ type Fault struct {
 // Ends returns when the fault is healed.
 func (f *Fault) Ends() time.Duration { return time.Duration(f.At + f.For) }
 
+// BootstrapTakes bounds how long nodes may take to have a cluster once nothing strikes them. They
+// wait for some election timeouts before they begin, and for more until one leads.
+func (p *Plan) BootstrapTakes() time.Duration {
+	return max(30*time.Second, 20*time.Duration(p.Election))
+}
+
 // Bootstrapping returns the plan of the time in which the cluster is bootstrapped.
 func (p *Plan) Bootstrapping() *Plan {
 	bootstrap := *p

@@ -23,9 +23,6 @@ import (
 	"example.com/tenure/jepsen-lite/workload"
 )
 
-// bootstrapTakes bounds how long the cluster may take to be bootstrapped.
-const bootstrapTakes = time.Minute
-
 // idBits is how many bits of an id count within one process.
 const idBits = 32
 

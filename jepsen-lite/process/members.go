@@ -115,8 +115,8 @@ func (a *arena) awaitReady(ctx context.Context, nodes []string) error {
 		if waits == "" {
 			return nil
 		}
-		if a.Now()-begun > bootstrapTakes {
-			return fmt.Errorf("%s is no member of a cluster that works after %v, see its log", waits, bootstrapTakes)
+		if bound := 2 * a.Plan.BootstrapTakes(); a.Now()-begun > bound { // the host may be busy
+			return fmt.Errorf("%s is no member of a cluster that works after %v, see its log", waits, bound)
 		}
 	}
 	return context.Cause(ctx)

@@ -22,8 +22,6 @@ import (
 )
 
 const (
-	// bootstrapTakes bounds how long the cluster may take to be bootstrapped.
-	bootstrapTakes = 30 * time.Second
 	// agreeing is how long nodes get to apply the same when nobody asks
 	// anything any more.
 	agreeing = time.Second

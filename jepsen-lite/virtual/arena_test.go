@@ -177,3 +177,10 @@ func TestFaultsThatOverlap(t *testing.T) {
 		}
 	}
 }
+
+// Nodes with a long election timeout take long to bootstrap their cluster, and are not blamed for it.
+func TestBootstrapWithALongElectionTimeout(t *testing.T) {
+	p := plan.Draw(1, plan.Options{Safety: 5 * time.Second, Kinds: []string{plan.Slow}, Workload: []string{plan.Contended}})
+	p.Election, p.Faults, p.Coverage = plan.Duration(8*time.Second), nil, nil
+	wholly(t, p)
+}

@@ -65,13 +65,13 @@ func (a *arena) bootstrap() error {
 	if err := n.Strike(a.ctx); err != nil {
 		return fmt.Errorf("while the cluster is bootstrapped: %w", err)
 	}
-	ctx, cancel := context.WithTimeout(a.ctx, bootstrapTakes)
+	ctx, cancel := context.WithTimeout(a.ctx, a.plan.BootstrapTakes())
 	defer cancel()
 	clusters := make(map[string]string)
 	for name, s := range a.nodes {
 		n, _ := s.running()
 		if err := n.WaitReady(ctx); err != nil {
-			a.breach(name, "is in no cluster %v after everything was healed: %v: %s", bootstrapTakes, err, n.Status().WaitsFor)
+			a.breach(name, "is in no cluster %v after everything was healed: %v: %s", a.plan.BootstrapTakes(), err, n.Status().WaitsFor)
 			return errNotBootstrapped
 		}
 		clusters[n.Status().ClusterID] += " " + name
