@@ -104,8 +104,8 @@ func (n *Node) tryToEnter(complete *time.Time) error {
 	case complete.IsZero():
 		*complete = time.Now()
 	}
-	if time.Since(*complete) < n.raftTimeout()+bootstrapTimeouts*n.cfg.ElectionTimeout+time.Duration(place)*bootstrapTurn {
-		return fmt.Errorf("the cluster is being bootstrapped by another node")
+	if wait := n.raftTimeout() + bootstrapTimeouts*n.cfg.ElectionTimeout; time.Since(*complete) < wait+time.Duration(place)*bootstrapTurn {
+		return fmt.Errorf("all listed nodes are there and empty: they bootstrap a cluster unless one that had them calls within %v", wait)
 	}
 	if err := n.tryBootstrap(named); err != nil {
 		return fmt.Errorf("the cluster is not bootstrapped: %w", err)
