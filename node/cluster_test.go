@@ -17,6 +17,7 @@ import (
 	"example.com/tenure"
 	"example.com/tenure/client"
 	"example.com/tenure/internal/freeport"
+	"example.com/tenure/jepsen-lite/virtual"
 	"example.com/tenure/node"
 )
 
@@ -30,9 +31,10 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// A cluster is some nodes over TCP on loopback, with their data on the disk.
+// A cluster is some nodes with their data on the disk.
 type cluster struct {
 	t     *testing.T
+	net   *virtual.Net // nil is TCP on loopback
 	peers []node.Peer
 	dirs  map[string]string
 	nodes map[string]*node.Node
@@ -46,10 +48,26 @@ func newCluster(t *testing.T, size int) *cluster { return newClusterWith(t, size
 // newClusterWith is newCluster with changed configs.
 func newClusterWith(t *testing.T, size int, change func(*node.Config)) *cluster {
 	t.Helper()
-	c := &cluster{t: t, dirs: make(map[string]string), nodes: make(map[string]*node.Node), change: change}
+	return newClusterOn(t, nil, size, change)
+}
+
+// newVirtualCluster is newClusterWith within [synctest.Test], for a test that counts on a leader
+// that stays, or on an answer in time: on a busy host it has neither in real time.
+func newVirtualCluster(t *testing.T, size int, change func(*node.Config)) *cluster {
+	t.Helper()
+	return newClusterOn(t, virtual.NewNet(1), size, change)
+}
+
+func newClusterOn(t *testing.T, network *virtual.Net, size int, change func(*node.Config)) *cluster {
+	t.Helper()
+	c := &cluster{t: t, net: network, dirs: make(map[string]string), nodes: make(map[string]*node.Node), change: change}
 	for i := range size {
 		id := fmt.Sprint("n", i+1)
-		c.peers = append(c.peers, node.Peer{ID: id, Addr: freeport.For(t)})
+		addr := id + ":1"
+		if network == nil {
+			addr = freeport.For(t)
+		}
+		c.peers = append(c.peers, node.Peer{ID: id, Addr: addr})
 		c.dirs[id] = t.TempDir()
 	}
 	for _, p := range c.peers {
@@ -77,6 +95,9 @@ func (c *cluster) config(id string) node.Config {
 		if p.ID == id {
 			cfg.Listen = p.Addr
 		}
+	}
+	if c.net != nil {
+		cfg.Network = c.net.Host(id)
 	}
 	if c.change != nil {
 		c.change(&cfg)

@@ -84,31 +84,33 @@ func TestWaitersSurviveAChangeOfLeader(t *testing.T) {
 // A restarted cluster gives a running lease its full TTL, and admits nobody
 // earlier.
 func TestRestartedClusterAdmitsNobodyEarly(t *testing.T) {
-	c := newCluster(t, 3)
-	ctx := within(t, 60*time.Second)
-	const ttl = 3 * time.Second
-	g, err := acquire(ctx, c.leader(), "k", "a", "1", ttl, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, p := range c.peers {
-		c.nodes[p.ID].Close()
-	}
-	reopened := time.Now()
-	for _, p := range c.peers {
-		c.open(p.ID)
-	}
-	c.ready()
-	if _, err := acquire(ctx, c.leader(), "k", "b", "1", ttl, 0); !errors.Is(err, tenure.ErrHeld) && time.Since(reopened) < ttl {
-		t.Fatalf("right after the restart the key is %v, want held", err)
-	}
-	taken, err := acquire(ctx, c.leader(), "k", "b", "1", ttl, 20*time.Second)
-	if err != nil || taken.Record.Epoch != g.Record.Epoch+1 {
-		t.Fatalf("taken over to %+v, %v", taken, err)
-	}
-	if waited := time.Since(reopened); waited < ttl {
-		t.Errorf("taken over %v after the restart, with a TTL of %v", waited, ttl)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		c := newVirtualCluster(t, 3, nil)
+		ctx := within(t, 60*time.Second)
+		const ttl = 3 * time.Second
+		g, err := acquire(ctx, c.leader(), "k", "a", "1", ttl, 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, p := range c.peers {
+			c.nodes[p.ID].Close()
+		}
+		reopened := time.Now()
+		for _, p := range c.peers {
+			c.open(p.ID)
+		}
+		c.ready()
+		if _, err := acquire(ctx, c.leader(), "k", "b", "1", ttl, 0); !errors.Is(err, tenure.ErrHeld) && time.Since(reopened) < ttl {
+			t.Fatalf("right after the restart the key is %v, want held", err)
+		}
+		taken, err := acquire(ctx, c.leader(), "k", "b", "1", ttl, 20*time.Second)
+		if err != nil || taken.Record.Epoch != g.Record.Epoch+1 {
+			t.Fatalf("taken over to %+v, %v", taken, err)
+		}
+		if waited := time.Since(reopened); waited < ttl {
+			t.Errorf("taken over %v after the restart, with a TTL of %v", waited, ttl)
+		}
+	})
 }
 
 // A node joins, catches up and votes; a removed one finds out and stops.
@@ -507,41 +509,43 @@ func TestLeaderThatWasCutOffKnowsNothing(t *testing.T) {
 
 // A key is handed to a replica by name, past the line, from one node to another.
 func TestReleaseToASuccessor(t *testing.T) {
-	c := newCluster(t, 3)
-	ctx := within(t, 60*time.Second)
-	leader := c.leader()
-	held := func(store tenure.Store, replica string) *holder.Holder {
-		h, err := holder.New(holder.Config{Store: store, Replica: replica, TTL: time.Minute})
+	synctest.Test(t, func(t *testing.T) {
+		c := newVirtualCluster(t, 3, nil)
+		ctx := within(t, 60*time.Second)
+		leader := c.leader()
+		held := func(store tenure.Store, replica string) *holder.Holder {
+			h, err := holder.New(holder.Config{Store: store, Replica: replica, TTL: time.Minute})
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(func() { _ = h.Close(within(t, 10*time.Second)) })
+			return h
+		}
+		others := c.others(leader)
+		owner, target := held(others[0], "owner"), held(others[1], "target")
+		lease, err := owner.Acquire(ctx, "k")
 		if err != nil {
 			t.Fatal(err)
 		}
-		t.Cleanup(func() { _ = h.Close(within(t, 10*time.Second)) })
-		return h
-	}
-	others := c.others(leader)
-	owner, target := held(others[0], "owner"), held(others[1], "target")
-	lease, err := owner.Acquire(ctx, "k")
-	if err != nil {
-		t.Fatal(err)
-	}
-	waiting := make(chan error, 1)
-	go func() {
-		_, err := acquire(ctx, leader, "k", "standby", "1", time.Minute, time.Minute)
-		waiting <- err
-	}()
-	c.awaitWaiter()
-	next := target.Successor()
-	if err := lease.ReleaseTo(ctx, next); err != nil {
-		t.Fatal(err)
-	}
-	got, err := target.Collect(ctx, "k", next.RequestID)
-	if err != nil || got.Epoch() != lease.Epoch()+1 {
-		t.Fatalf("the successor got %v, %v", got, err)
-	}
-	if err := got.Release(ctx); err != nil {
-		t.Fatal(err)
-	}
-	if err := <-waiting; err != nil {
-		t.Errorf("who waits in the queue: %v", err)
-	}
+		waiting := make(chan error, 1)
+		go func() {
+			_, err := acquire(ctx, leader, "k", "standby", "1", time.Minute, time.Minute)
+			waiting <- err
+		}()
+		c.awaitWaiter()
+		next := target.Successor()
+		if err := lease.ReleaseTo(ctx, next); err != nil {
+			t.Fatal(err)
+		}
+		got, err := target.Collect(ctx, "k", next.RequestID)
+		if err != nil || got.Epoch() != lease.Epoch()+1 {
+			t.Fatalf("the successor got %v, %v", got, err)
+		}
+		if err := got.Release(ctx); err != nil {
+			t.Fatal(err)
+		}
+		if err := <-waiting; err != nil {
+			t.Errorf("who waits in the queue: %v", err)
+		}
+	})
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -42,26 +43,28 @@ func TestMembershipErrorsOnTheLeader(t *testing.T) {
 // A configuration that was read under one leadership is not confirmed by a
 // later one, of the same node neither: what lies between is not known.
 func TestMembersAreNotConfirmedByAnotherLeadership(t *testing.T) {
-	c := newCluster(t, 3)
-	ctx := within(t, 60*time.Second)
-	leader := c.leader()
-	id, other := leader.Status().ID, c.others(leader)[0].Status().ID
-	read := func() (raft.Configuration, error) { return raft.Configuration{}, nil }
-	if _, err := leader.Confirmed(ctx, read); err != nil {
-		t.Fatalf("under one leadership: %v", err)
-	}
-	_, err := leader.Confirmed(ctx, func() (raft.Configuration, error) {
-		c.handOver(other)
-		c.handOver(id)
-		// The new leadership could confirm it: it commits an entry.
-		if _, err := acquire(ctx, leader, "k", "o", "1", time.Minute, 0); err != nil || leader.Status().Role != tenure.RoleLeader {
-			t.Fatalf("%s does not lead again: %v", id, err)
+	synctest.Test(t, func(t *testing.T) {
+		c := newVirtualCluster(t, 3, nil)
+		ctx := within(t, 60*time.Second)
+		leader := c.leader()
+		id, other := leader.Status().ID, c.others(leader)[0].Status().ID
+		read := func() (raft.Configuration, error) { return raft.Configuration{}, nil }
+		if _, err := leader.Confirmed(ctx, read); err != nil {
+			t.Fatalf("under one leadership: %v", err)
 		}
-		return read()
+		_, err := leader.Confirmed(ctx, func() (raft.Configuration, error) {
+			c.handOver(other)
+			c.handOver(id)
+			// The new leadership could confirm it: it commits an entry.
+			if _, err := acquire(ctx, leader, "k", "o", "1", time.Minute, 0); err != nil || leader.Status().Role != tenure.RoleLeader {
+				t.Fatalf("%s does not lead again: %v", id, err)
+			}
+			return read()
+		})
+		if err == nil {
+			t.Error("a later leadership confirmed what was read before it")
+		}
 	})
-	if err == nil {
-		t.Error("a later leadership confirmed what was read before it")
-	}
 }
 
 // moves skips a test in which a member's address changes under the race detector:
@@ -270,83 +273,87 @@ func address(t *testing.T, n *node.Node, id string) string {
 
 // One of three nodes is down. Without another one, nothing could be granted.
 func TestRemovalKeepsTheQuorum(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, 3)
-	leader := c.leader()
-	others := c.others(leader)
-	others[0].Close()
-	if err := leader.Remove(within(t, 3*time.Second), others[1].Status().ID); err == nil || !strings.Contains(err.Error(), "1 of the 2 other voters") {
-		t.Errorf("removing one of the two that are up: %v", err)
-	}
-	if err := leader.Remove(within(t, 20*time.Second), others[0].Status().ID); err != nil {
-		t.Errorf("removing the one that is down: %v", err)
-	}
-	if _, err := acquire(within(t, 20*time.Second), leader, "k", "o", "r", time.Minute, 0); err != nil {
-		t.Error(err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		c := newVirtualCluster(t, 3, nil)
+		leader := c.leader()
+		others := c.others(leader)
+		others[0].Close()
+		if err := leader.Remove(within(t, 3*time.Second), others[1].Status().ID); err == nil || !strings.Contains(err.Error(), "1 of the 2 other voters") {
+			t.Errorf("removing one of the two that are up: %v", err)
+		}
+		if err := leader.Remove(within(t, 20*time.Second), others[0].Status().ID); err != nil {
+			t.Errorf("removing the one that is down: %v", err)
+		}
+		if _, err := acquire(within(t, 20*time.Second), leader, "k", "o", "r", time.Minute, 0); err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 // Two nodes are removed at once, of four that vote and one of which is down. One of the
 // removals would leave no quorum.
 func TestRemovalsAtOnceKeepTheQuorum(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, 4)
-	leader := c.leader()
-	others := c.others(leader)
-	others[0].Close()
-	var both sync.WaitGroup
-	for _, n := range others[1:] {
-		both.Go(func() { _ = leader.Remove(within(t, 5*time.Second), n.Status().ID) })
-	}
-	both.Wait()
-	if _, err := acquire(within(t, 20*time.Second), leader, "k", "o", "r", time.Minute, 0); err != nil {
-		t.Errorf("of %d members too few are up: %v", len(leader.Status().Members), err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		c := newVirtualCluster(t, 4, nil)
+		leader := c.leader()
+		others := c.others(leader)
+		others[0].Close()
+		var both sync.WaitGroup
+		for _, n := range others[1:] {
+			both.Go(func() { _ = leader.Remove(within(t, 5*time.Second), n.Status().ID) })
+		}
+		both.Wait()
+		if _, err := acquire(within(t, 20*time.Second), leader, "k", "o", "r", time.Minute, 0); err != nil {
+			t.Errorf("of %d members too few are up: %v", len(leader.Status().Members), err)
+		}
+	})
 }
 
 // Two of five voters lost their data, and their processes wait to be let in. They vote no more,
 // so a third one can't be removed now.
 func TestRemovalBesideEmptiedVoters(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, 5)
-	l := c.leader()
-	others := c.others(l)
-	for _, n := range others[:2] {
-		id := n.Status().ID
-		n.Close()
-		c.dirs[id] = t.TempDir()
-		c.open(id)
-	}
-	if err := l.Remove(within(t, 3*time.Second), others[2].Status().ID); !errors.Is(err, tenure.ErrInvalid) {
-		t.Errorf("a removal that would leave two of four: %v", err)
-	}
-	c.ready()
+	synctest.Test(t, func(t *testing.T) {
+		c := newVirtualCluster(t, 5, nil)
+		l := c.leader()
+		others := c.others(l)
+		for _, n := range others[:2] {
+			id := n.Status().ID
+			n.Close()
+			c.dirs[id] = t.TempDir()
+			c.open(id)
+		}
+		if err := l.Remove(within(t, 3*time.Second), others[2].Status().ID); !errors.Is(err, tenure.ErrInvalid) {
+			t.Errorf("a removal that would leave two of four: %v", err)
+		}
+		c.ready()
+	})
 }
 
 // The disks of two of five voters hang: they vote no more, so a third one can't be removed now.
 func TestRemovalBesideHungDisks(t *testing.T) {
-	t.Parallel()
-	disks := make(map[string]*faultyDisk)
-	c := newClusterWith(t, 5, func(cfg *node.Config) {
-		disks[cfg.ID] = newFaultyDisk()
-		cfg.Dir, cfg.Storage = "", disks[cfg.ID]
-	})
-	leader := c.leader()
-	others := c.others(leader)
-	free := make(chan struct{})
-	t.Cleanup(func() { close(free) })
-	for _, n := range others[:2] {
-		disks[n.Status().ID].break_(func() error { <-free; return nil })
-	}
-	if _, err := acquire(within(t, 20*time.Second), leader, "a", "o", "1", time.Minute, 0); err != nil {
-		t.Fatal(err)
-	}
-	for ctx := within(t, 20*time.Second); others[0].Ready() == nil || others[1].Ready() == nil; time.Sleep(5 * time.Millisecond) {
-		if ctx.Err() != nil {
-			t.Fatal("their disks hang, and they are ready")
+	synctest.Test(t, func(t *testing.T) {
+		disks := make(map[string]*faultyDisk)
+		c := newVirtualCluster(t, 5, func(cfg *node.Config) {
+			disks[cfg.ID] = newFaultyDisk()
+			cfg.Dir, cfg.Storage = "", disks[cfg.ID]
+		})
+		leader := c.leader()
+		others := c.others(leader)
+		free := make(chan struct{})
+		t.Cleanup(func() { close(free) })
+		for _, n := range others[:2] {
+			disks[n.Status().ID].break_(func() error { <-free; return nil })
 		}
-	}
-	if err := leader.Remove(within(t, 5*time.Second), others[2].Status().ID); !errors.Is(err, tenure.ErrInvalid) {
-		t.Errorf("a removal that would leave two of four: %v", err)
-	}
+		if _, err := acquire(within(t, 20*time.Second), leader, "a", "o", "1", time.Minute, 0); err != nil {
+			t.Fatal(err)
+		}
+		for ctx := within(t, 20*time.Second); others[0].Ready() == nil || others[1].Ready() == nil; time.Sleep(5 * time.Millisecond) {
+			if ctx.Err() != nil {
+				t.Fatal("their disks hang, and they are ready")
+			}
+		}
+		if err := leader.Remove(within(t, 5*time.Second), others[2].Status().ID); !errors.Is(err, tenure.ErrInvalid) {
+			t.Errorf("a removal that would leave two of four: %v", err)
+		}
+	})
 }

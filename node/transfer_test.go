@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -78,84 +79,87 @@ func TestTransferThatEndsElsewhereIsNone(t *testing.T) {
 // on: hashicorp/raft would refuse all entries for ever the second time. A transfer that
 // still waits when the node takes entries again succeeds.
 func TestTransferToANodeThatTakesNoEntries(t *testing.T) {
-	t.Parallel()
-	disks := map[string]*faultyDisk{"n1": newFaultyDisk(), "n2": newFaultyDisk(), "n3": newFaultyDisk()}
-	c := newClusterWith(t, 3, func(cfg *node.Config) { cfg.Dir, cfg.Storage, cfg.ElectionTimeout = "", disks[cfg.ID], 3*time.Second })
-	ctx := within(t, 60*time.Second)
-	leader := c.leader()
-	absent := c.others(leader)[0].Status().ID
-	refused := func(what string) {
-		t.Helper()
-		for attempt := range 3 {
-			var u *tenure.UnavailableError
-			err := leader.Transfer(within(t, 2*time.Second), absent)
-			if errors.As(err, &u) && u.MaybeApplied && attempt == 0 {
-				continue // its last answer was still under way
+	synctest.Test(t, func(t *testing.T) {
+		disks := map[string]*faultyDisk{"n1": newFaultyDisk(), "n2": newFaultyDisk(), "n3": newFaultyDisk()}
+		c := newVirtualCluster(t, 3, func(cfg *node.Config) { cfg.Dir, cfg.Storage, cfg.ElectionTimeout = "", disks[cfg.ID], 3*time.Second })
+		ctx := within(t, 60*time.Second)
+		leader := c.leader()
+		absent := c.others(leader)[0].Status().ID
+		refused := func(what string) {
+			t.Helper()
+			for attempt := range 3 {
+				var u *tenure.UnavailableError
+				err := leader.Transfer(within(t, 2*time.Second), absent)
+				if errors.As(err, &u) && u.MaybeApplied && attempt == 0 {
+					continue // its last answer was still under way
+				}
+				if u == nil || u.MaybeApplied || !strings.Contains(u.Reason, absent) {
+					t.Errorf("a transfer to %s, %s, was told %v, want unavailable and not applied", absent, what, err)
+				}
 			}
-			if u == nil || u.MaybeApplied || !strings.Contains(u.Reason, absent) {
-				t.Errorf("a transfer to %s, %s, was told %v, want unavailable and not applied", absent, what, err)
+			if _, err := acquire(within(t, 5*time.Second), leader, what, "o", "1", time.Minute, 0); err != nil {
+				t.Errorf("an acquire after two transfers to a node %s: %v", what, err)
 			}
 		}
-		if _, err := acquire(within(t, 5*time.Second), leader, what, "o", "1", time.Minute, 0); err != nil {
-			t.Errorf("an acquire after two transfers to a node %s: %v", what, err)
+		release := make(chan struct{})
+		disks[absent].break_(func() error { <-release; return nil })
+		refused("whose disk hangs")
+		time.AfterFunc(300*time.Millisecond, func() { close(release) })
+		if err := leader.Transfer(ctx, absent); err != nil || c.leader() != c.nodes[absent] {
+			t.Errorf("a transfer to a node whose disk hung until then: %v, and %s leads", err, c.leader().Status().ID)
 		}
-	}
-	release := make(chan struct{})
-	disks[absent].break_(func() error { <-release; return nil })
-	refused("whose disk hangs")
-	time.AfterFunc(300*time.Millisecond, func() { close(release) })
-	if err := leader.Transfer(ctx, absent); err != nil || c.leader() != c.nodes[absent] {
-		t.Errorf("a transfer to a node whose disk hung until then: %v, and %s leads", err, c.leader().Status().ID)
-	}
-	if err := c.nodes[absent].Transfer(ctx, leader.Status().ID); err != nil {
-		t.Fatal(err)
-	}
-	c.nodes[absent].Close()
-	refused("that is down")
+		if err := c.nodes[absent].Transfer(ctx, leader.Status().ID); err != nil {
+			t.Fatal(err)
+		}
+		c.nodes[absent].Close()
+		refused("that is down")
+	})
 }
 
 // A leader whose followers are gone has not noticed yet. What it knows by itself
 // is no answer: neither that it leads, nor who the voters are.
 func TestTransferIsJudgedByAConfirmedConfiguration(t *testing.T) {
-	t.Parallel()
-	c := newClusterWith(t, 3, func(cfg *node.Config) { cfg.ElectionTimeout = 3 * time.Second })
-	leader := c.leader()
-	var closing sync.WaitGroup
-	for _, n := range c.others(leader) {
-		closing.Go(func() { n.Close() })
-	}
-	closing.Wait()
-	ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
-	defer cancel()
-	var asking sync.WaitGroup
-	for _, to := range []string{leader.Status().ID, "n9"} {
-		asking.Go(func() {
-			var u *tenure.UnavailableError
-			if err := leader.Transfer(ctx, to); !errors.As(err, &u) || u.MaybeApplied {
-				t.Errorf("a transfer to %s without a quorum was told %v, want unavailable and not applied", to, err)
-			}
-		})
-	}
-	asking.Wait()
+	synctest.Test(t, func(t *testing.T) {
+		c := newVirtualCluster(t, 3, func(cfg *node.Config) { cfg.ElectionTimeout = 3 * time.Second })
+		leader := c.leader()
+		var closing sync.WaitGroup
+		for _, n := range c.others(leader) {
+			closing.Go(func() { n.Close() })
+		}
+		closing.Wait()
+		ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
+		defer cancel()
+		var asking sync.WaitGroup
+		for _, to := range []string{leader.Status().ID, "n9"} {
+			asking.Go(func() {
+				var u *tenure.UnavailableError
+				if err := leader.Transfer(ctx, to); !errors.As(err, &u) || u.MaybeApplied {
+					t.Errorf("a transfer to %s without a quorum was told %v, want unavailable and not applied", to, err)
+				}
+			})
+		}
+		asking.Wait()
+	})
 }
 
 // To transfer to the node that leads is done, and the voters are the cluster's.
 func TestTransferToTheLeader(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, 3)
-	ctx := within(t, 20*time.Second)
-	leader := c.leader()
-	for _, n := range c.nodes {
-		if err := n.Transfer(ctx, leader.Status().ID); err != nil {
-			t.Errorf("asked at %s: %v", n.Status().ID, err)
+	synctest.Test(t, func(t *testing.T) {
+		c := newVirtualCluster(t, 3, nil)
+		ctx := within(t, 20*time.Second)
+		leader := c.leader()
+		for _, n := range c.nodes {
+			if err := n.Transfer(ctx, leader.Status().ID); err != nil {
+				t.Errorf("asked at %s: %v", n.Status().ID, err)
+			}
+			if err := n.Transfer(ctx, "n9"); !errors.Is(err, tenure.ErrInvalid) {
+				t.Errorf("a transfer to a node that is no member, asked at %s: %v", n.Status().ID, err)
+			}
 		}
-		if err := n.Transfer(ctx, "n9"); !errors.Is(err, tenure.ErrInvalid) {
-			t.Errorf("a transfer to a node that is no member, asked at %s: %v", n.Status().ID, err)
+		if alone := newVirtualCluster(t, 1, nil).leader().Transfer(ctx, ""); !errors.Is(alone, tenure.ErrUnavailable) {
+			t.Errorf("a transfer by the only voter: %v", alone)
 		}
-	}
-	if alone := newCluster(t, 1).leader().Transfer(ctx, ""); !errors.Is(alone, tenure.ErrUnavailable) {
-		t.Errorf("a transfer by the only voter: %v", alone)
-	}
+	})
 }
 
 // What only reads needs no caller who tries again when the leader changes meanwhile.
