@@ -1,4 +1,4 @@
-// Package metrics hands the figures of nodes and holders to a Prometheus
+// Package metrics exports the metrics of nodes, holders and fleets to a Prometheus
 // registry of the embedding service.
 //
 //	prometheus.MustRegister(metrics.Collect(n))
@@ -10,6 +10,7 @@ package metrics
 import (
 	"bytes"
 	"io"
+	"math"
 
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
@@ -17,7 +18,7 @@ import (
 	"github.com/prometheus/common/model"
 )
 
-// A Source has figures: a node, or a holder. WriteMetrics writes them in
+// A Source has metrics: a node, a holder or a fleet. WriteMetrics writes them in
 // Prometheus' text format and can be called concurrently.
 type Source interface {
 	WriteMetrics(w io.Writer) error
@@ -62,6 +63,14 @@ func metric(name string, family *dto.MetricFamily, m *dto.Metric) prometheus.Met
 	switch family.GetType() {
 	case dto.MetricType_COUNTER:
 		return prometheus.MustNewConstMetric(desc, prometheus.CounterValue, m.Counter.GetValue(), values...)
+	case dto.MetricType_HISTOGRAM:
+		buckets := make(map[float64]uint64)
+		for _, b := range m.Histogram.Bucket {
+			if !math.IsInf(b.GetUpperBound(), 1) { // implied by the count
+				buckets[b.GetUpperBound()] = b.GetCumulativeCount()
+			}
+		}
+		return prometheus.MustNewConstHistogram(desc, m.Histogram.GetSampleCount(), m.Histogram.GetSampleSum(), buckets, values...)
 	case dto.MetricType_SUMMARY:
 		return prometheus.MustNewConstSummary(desc, m.Summary.GetSampleCount(), m.Summary.GetSampleSum(), nil, values...)
 	}

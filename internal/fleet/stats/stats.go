@@ -1,0 +1,123 @@
+// Package stats counts what one replica of a fleet does, and writes the counts
+// as Prometheus metrics. No label names a tenant.
+package stats
+
+import (
+	"io"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"example.com/tenure/internal/exposition"
+)
+
+// Fleet holds a replica's counters. The zero value is ready for concurrent use.
+type Fleet struct {
+	openTime, moveTime, waitTime                exposition.Histogram
+	openFailures, wakes, deletions, forwards    atomic.Uint64
+	moves, evictions, refusals, forwardFailures byReason
+}
+
+// Gauges are the values that a replica computes from its current state.
+type Gauges struct{ Open, Unserved, Quarantined, Unreachable int }
+
+// Opened records a call of Open that took d and returned err.
+func (f *Fleet) Opened(d time.Duration, err error) {
+	f.openTime.Observe(d)
+	if err != nil {
+		f.openFailures.Add(1)
+	}
+}
+
+// Moved records a change of owner that took d.
+func (f *Fleet) Moved(reason string, d time.Duration) {
+	f.moves.add(reason)
+	f.moveTime.Observe(d)
+}
+
+// Waited records that a request waited for its tenant.
+func (f *Fleet) Waited(d time.Duration) { f.waitTime.Observe(d) }
+
+// Woke records that a request opened a sleeping tenant.
+func (f *Fleet) Woke() { f.wakes.Add(1) }
+
+// Evicted records that a tenant was put to sleep: "idle" or "capacity".
+func (f *Fleet) Evicted(reason string) { f.evictions.add(reason) }
+
+// Refused records that a tenant was not woken: "full" or "unknown".
+func (f *Fleet) Refused(reason string) { f.refusals.add(reason) }
+
+// Deleted records that a tenant was deleted.
+func (f *Fleet) Deleted() { f.deletions.Add(1) }
+
+// Forwarded records an attempt to forward a request.
+func (f *Fleet) Forwarded() { f.forwards.Add(1) }
+
+// ForwardFailed records why an attempt to forward a request failed.
+func (f *Fleet) ForwardFailed(reason string) { f.forwardFailures.add(reason) }
+
+// Write writes the metrics of the named fleet in Prometheus text format.
+func (f *Fleet) Write(w io.Writer, name string, g Gauges) error {
+	var out exposition.Writer
+	out.Gauge("tenure_fleet_tenants_open", "Tenants that are open on this replica. In an on-demand fleet, its awake tenants.", float64(g.Open), "fleet", name)
+	out.Gauge("tenure_fleet_tenants_unserved", "Tenants of the whole fleet that no replica serves.", float64(g.Unserved), "fleet", name)
+	out.Gauge("tenure_fleet_tenants_quarantined", "Tenants of the whole fleet that are quarantined for crashing replicas.", float64(g.Quarantined), "fleet", name)
+	out.Gauge("tenure_fleet_replicas_unreachable", "Replicas of the whole fleet that their peers cannot reach.", float64(g.Unreachable), "fleet", name)
+	out.Histogram("tenure_fleet_open_seconds", "Duration of calls of Open.", &f.openTime, "fleet", name)
+	out.Counter("tenure_fleet_open_failures_total", "Calls of Open that failed.", f.openFailures.Load(), "fleet", name)
+	for _, c := range f.moves.counts("balance", "cordoned", "leaving", "unreachable") {
+		out.Counter("tenure_fleet_moves_total", "Tenants that changed owner, by reason.", c.count, "fleet", name, "reason", c.reason)
+	}
+	out.Histogram("tenure_fleet_move_seconds", "Duration of moves.", &f.moveTime, "fleet", name)
+	out.Histogram("tenure_fleet_wait_seconds", "Time that requests waited for a tenant to open or move. Requests that did not wait are not counted.", &f.waitTime, "fleet", name)
+	out.Counter("tenure_fleet_forwards_total", "Attempts to forward a request to another replica.", f.forwards.Load(), "fleet", name)
+	for _, c := range f.forwardFailures.counts("identity", "interrupted", "moved", "unreachable") {
+		out.Counter("tenure_fleet_forward_failures_total", "Failed attempts to forward a request, by reason: moved (normal during a move), unreachable, identity (another process has the address) or interrupted.", c.count, "fleet", name, "reason", c.reason)
+	}
+	out.Counter("tenure_fleet_wakes_total", "On-demand tenants that a request woke.", f.wakes.Load(), "fleet", name)
+	for _, c := range f.evictions.counts("capacity", "idle") {
+		out.Counter("tenure_fleet_evictions_total", "On-demand tenants that were put to sleep, by reason: idle or capacity.", c.count, "fleet", name, "reason", c.reason)
+	}
+	for _, c := range f.refusals.counts("full", "unknown") {
+		out.Counter("tenure_fleet_refusals_total", "Refusals to wake an on-demand tenant, by reason: full or unknown (no such tenant).", c.count, "fleet", name, "reason", c.reason)
+	}
+	out.Counter("tenure_fleet_deletions_total", "Tenants that this replica deleted.", f.deletions.Load(), "fleet", name)
+	_, err := out.WriteTo(w)
+	return err
+}
+
+// byReason is a counter with one label.
+type byReason struct {
+	mu     sync.Mutex
+	values map[string]uint64
+}
+
+func (b *byReason) add(reason string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.values == nil {
+		b.values = make(map[string]uint64)
+	}
+	b.values[reason]++
+}
+
+type reasonCount struct {
+	reason string
+	count  uint64
+}
+
+// counts returns the counts, sorted by reason. It includes the expected reasons
+// at zero, because rate() misses the first increase of a new series.
+func (b *byReason) counts(expected ...string) []reasonCount {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	reasons := slices.AppendSeq(expected, maps.Keys(b.values))
+	slices.Sort(reasons)
+	var counts []reasonCount
+	for _, reason := range slices.Compact(reasons) {
+		counts = append(counts, reasonCount{reason, b.values[reason]})
+	}
+	return counts
+}
