@@ -10,6 +10,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"path"
 	"path/filepath"
 	"testing"
 )
@@ -39,7 +40,7 @@ func TestDefectsCompile(t *testing.T) {
 			changed[c.Package] = true
 		}
 		for folder := range changed {
-			p := packages[Module+"/"+folder]
+			p := packages[path.Join(Module, folder)]
 			var parsed []*ast.File
 			for _, name := range p.GoFiles {
 				path := filepath.Join(p.Dir, name)
@@ -69,7 +70,7 @@ type built struct {
 
 // listed returns the module's packages and all that they import, by path.
 func listed(t *testing.T, s *Source) map[string]built {
-	list := exec.Command("go", "list", "-export", "-deps", "-json=ImportPath,Dir,Export,GoFiles", "./cmd/...")
+	list := exec.Command("go", "list", "-export", "-deps", "-json=ImportPath,Dir,Export,GoFiles", "./...")
 	list.Dir = s.root
 	list.Stderr = os.Stderr
 	out, err := list.StdoutPipe()

@@ -38,6 +38,7 @@ type Defect struct {
 	// without building; 0 is unknown.
 	Takes time.Duration
 
+	test     string // the test function to run in package Stories; "" is TestStories
 	draw     plan.Options
 	keys     int // in place of what the seed draws, if not 0
 	replicas int // likewise, if it is more than that
@@ -165,6 +166,8 @@ func (d *Defect) set(field, value string) (err error) {
 		d.fixed, err = readPlan(value)
 	case "stories":
 		d.Stories, d.Seeds, d.Expects = value, 1, []string{Stories}
+	case "test":
+		d.test = value
 	case "story":
 		d.Story = value
 	case "only-virtual":

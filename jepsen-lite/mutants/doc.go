@@ -23,5 +23,6 @@
 // plans/NAME.json: for a defect that needs this after that. What nothing in an
 // arena reaches yet is exposed by the stories of its own package, which
 // 'stories: FOLDER' names, or by the one of them that 'story: NAME' does.
+// 'test: TestName' runs that test function instead of TestStories.
 // The product without the defect must pass the same.
 package mutants

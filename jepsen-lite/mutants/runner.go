@@ -1,6 +1,7 @@
 package mutants
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -159,7 +160,8 @@ const storiesTimeout = 5 * time.Minute
 // tellStories runs the stories of the defect's package, which binary has been
 // built of.
 func (s *Source) tellStories(ctx context.Context, binary string, d *Defect) (Seen, error) {
-	which := "^TestStories$"
+	test := cmp.Or(d.test, "TestStories")
+	which := "^" + regexp.QuoteMeta(test) + "$"
 	if d.Story != "" {
 		which += "/^" + regexp.QuoteMeta(d.Story) + "$"
 	}
@@ -173,7 +175,7 @@ func (s *Source) tellStories(ctx context.Context, binary string, d *Defect) (See
 		return Seen{}, ctx.Err()
 	case err == nil:
 		return Seen{Verdict: check.Valid}, nil
-	case errors.As(err, &exit) && strings.Contains(string(said), "--- FAIL: TestStories/"):
+	case errors.As(err, &exit) && strings.Contains(string(said), "--- FAIL: "+test):
 		return Seen{Verdict: check.Violated, Checkers: []string{Stories}, Text: string(said)}, nil
 	}
 	return Seen{}, fmt.Errorf("run the stories of %s: %w\n%s", d.Stories, err, said)
