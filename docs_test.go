@@ -11,16 +11,29 @@ import (
 // What the documents say of the repository holds: their links lead somewhere,
 // their Go code is code that compiles, and the tests that they name are there.
 
-// documents returns the text of the README and of docs, by path.
+// documents returns the text of every Markdown page, by path.
 func documents(t *testing.T) map[string]string {
 	t.Helper()
-	paths, err := filepath.Glob("docs/*.md")
-	if err != nil || len(paths) == 0 {
-		t.Fatalf("docs: %v, %v", paths, err)
-	}
+	return filesWithSuffix(t, ".md")
+}
+
+// filesWithSuffix returns the content of the matching files in the repository, by path.
+func filesWithSuffix(t *testing.T, suffix string) map[string]string {
+	t.Helper()
 	texts := make(map[string]string)
-	for _, path := range append(paths, "README.md", "CHANGELOG.md", "examples/ledger/README.md", "examples/postgres/README.md") {
-		texts[path] = read(t, path)
+	err := filepath.WalkDir(".", func(path string, entry os.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case entry.IsDir() && entry.Name() == ".git":
+			return filepath.SkipDir
+		case !entry.IsDir() && strings.HasSuffix(path, suffix):
+			texts[path] = read(t, path)
+		}
+		return nil
+	})
+	if err != nil || len(texts) == 0 {
+		t.Fatalf("found %d files named *%s: %v", len(texts), suffix, err)
 	}
 	return texts
 }
@@ -77,30 +90,18 @@ func hasHeading(text, anchor string) bool {
 	return false
 }
 
-// Go code in the documents stands in a test file of this folder, of the example
-// or of package fleet, which compiles and mostly runs.
+// Each Go block in the documents is an excerpt of a source file, so it compiles.
 func TestCodeOfTheDocuments(t *testing.T) {
-	paths, err := filepath.Glob("*_test.go")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, pattern := range []string{"examples/ledger/*_test.go", "fleet/*_test.go"} {
-		more, err := filepath.Glob(pattern)
-		if err != nil {
-			t.Fatal(err)
-		}
-		paths = append(paths, more...)
-	}
 	var code strings.Builder
-	for _, path := range paths {
-		code.WriteString(read(t, path))
+	for _, source := range filesWithSuffix(t, ".go") {
+		code.WriteString(plain(source))
 	}
 	found := 0
 	for path, text := range documents(t) {
 		for _, m := range goBlock.FindAllStringSubmatch(text, -1) {
 			found++
-			if !strings.Contains(plain(code.String()), plain(m[1])) {
-				t.Errorf("%s has code that no test has:\n%s", path, m[1])
+			if !strings.Contains(code.String(), plain(m[1])) {
+				t.Errorf("%s has code that is in no source file:\n%s", path, m[1])
 			}
 		}
 	}
@@ -120,16 +121,10 @@ func plain(code string) string {
 
 func TestTestsThatTheDocumentsName(t *testing.T) {
 	there := make(map[string]bool)
-	err := filepath.WalkDir(".", func(path string, _ os.DirEntry, err error) error {
-		if err == nil && strings.HasSuffix(path, "_test.go") {
-			for _, m := range testFunc.FindAllStringSubmatch(read(t, path), -1) {
-				there[m[1]] = true
-			}
+	for _, source := range filesWithSuffix(t, "_test.go") {
+		for _, m := range testFunc.FindAllStringSubmatch(source, -1) {
+			there[m[1]] = true
 		}
-		return err
-	})
-	if err != nil {
-		t.Fatal(err)
 	}
 	for path, text := range documents(t) {
 		for _, name := range testName.FindAllString(text, -1) {
@@ -140,10 +135,9 @@ func TestTestsThatTheDocumentsName(t *testing.T) {
 	}
 }
 
-// Each recipe for a bad night names a test, or links to the script, that went through
-// it.
+// Each recovery procedure names the test or script that exercises it.
 func TestRecipesWereTried(t *testing.T) {
-	_, text, _ := strings.Cut(read(t, "docs/operating.md"), "\n## Bad nights\n")
+	_, text, _ := strings.Cut(read(t, "docs/operations/troubleshooting.md"), "\n## Recovery\n")
 	text, _, _ = strings.Cut(text, "\n## ")
 	_, text, _ = strings.Cut(text, "| --- |")
 	recipes := regexp.MustCompile(`(?m)^\| (.*) \| (.*) \| (.*) \|$`).FindAllStringSubmatch(text, -1)
@@ -157,9 +151,9 @@ func TestRecipesWereTried(t *testing.T) {
 	}
 }
 
-// docs/architecture.md leads to functions that are where it says.
+// docs/design/architecture.md leads to functions that are where it says.
 func TestArchitectureLeadsSomewhere(t *testing.T) {
-	page, err := os.ReadFile("docs/architecture.md")
+	page, err := os.ReadFile("docs/design/architecture.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -11,18 +11,18 @@ import (
 	"example.com/tenure/node"
 )
 
-// The commands of docs/api.md, in one shell and in order, answer what stands behind them.
+// The commands of docs/reference/http-api.md, in one shell and in order, answer what stands behind them.
 func TestAPIPage(t *testing.T) {
 	if _, err := exec.LookPath("curl"); err != nil {
 		t.Skip("curl is not installed")
 	}
 	t.Parallel()
-	page, err := os.ReadFile("../docs/api.md")
+	page, err := os.ReadFile("../docs/reference/http-api.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	_, text, _ := strings.Cut(string(page), "A=127.0.0.1:7400\n```\n") // the cluster is this test's own
-	text, _, _ = strings.Cut(text, "\n## Requests are read strictly")
+	text, _, _ = strings.Cut(text, "\n## Request format")
 	c := newClusterWith(t, 3, func(cfg *node.Config) { cfg.ElectionTimeout = 2 * time.Second }) // n1 leads throughout
 	ctx := within(t, time.Minute)
 	c.handOver("n1")
