@@ -8,18 +8,11 @@ import (
 
 	"example.com/tenure"
 	"example.com/tenure/holder"
+	"example.com/tenure/internal/fleet/state"
+	"example.com/tenure/internal/fleet/task"
 )
 
 const (
-	// settle is how long the members of a fleet that starts have to be the same
-	// before they share the tenants out.
-	settle = time.Second
-	// takeTime is how long a candidate has to take a tenant before it is shared out
-	// anew.
-	takeTime = 10 * time.Second
-	// getTime is the same once nobody can have the tenant's lease any more: whoever was to
-	// take it has it in a moment, unless each replica thought of another one.
-	getTime = 2 * time.Second
 	// collect is for how long changes are collected: what goes in one batch is
 	// seen piece by piece.
 	collect = 10 * time.Millisecond
@@ -28,8 +21,6 @@ const (
 	restPerTending = 10
 	// tendings is how many times a TTL a replica looks after what it has.
 	tendings = 3
-	// retry is the pause after the lease cluster did not answer.
-	retry = 200 * time.Millisecond
 )
 
 // follow keeps the table, by a watch, for as long as the fleet lives.
@@ -41,7 +32,7 @@ func (f *Fleet[T]) follow() {
 		}
 		if err != nil && f.life.Err() == nil {
 			f.cfg.Logger.Debug("the fleet's keys are listed anew", "error", err)
-			sleep(f.life, retry)
+			task.Sleep(f.life, task.Retry)
 		}
 	}
 }
@@ -49,7 +40,7 @@ func (f *Fleet[T]) follow() {
 // watch lists the fleet's keys and takes in their changes, until it misses some.
 func (f *Fleet[T]) watch() error {
 	prefix := f.cfg.Name + "/"
-	w, err := f.cfg.Cluster.Watch(tenure.WatchOptions{Prefix: prefix, Expiry: keys(f.cfg.Name).members()})
+	w, err := f.cfg.Cluster.Watch(tenure.WatchOptions{Prefix: prefix, Expiry: state.Keys(f.cfg.Name).Members()})
 	if err != nil {
 		return err
 	}
@@ -83,22 +74,15 @@ func (f *Fleet[T]) setWatching(w tenure.Watch) {
 
 // list makes the table anew.
 func (f *Fleet[T]) list(prefix string) error {
-	table, now := newTable(f.cfg.Name), time.Now()
-	for cursor, more := "", true; more; more = cursor != "" {
-		page, err := f.cfg.Cluster.List(f.life, tenure.Listing{Prefix: prefix, Limit: tenure.MaxListing, Cursor: cursor})
-		if err != nil {
-			return err
-		}
-		for i := range page.Views {
-			table.list(page.Views[i], now)
-		}
-		cursor = page.Cursor
+	table, now := state.NewTable(f.cfg.Name), time.Now()
+	if err := state.Each(f.life, f.cfg.Cluster, prefix, func(v tenure.View) { table.List(v, now) }); err != nil {
+		return err
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	table.follow(f.table)
-	if f.table = table; f.leaves() {
-		table.peer(f.me).Leaving = true
+	f.table.Replace(table)
+	if f.leaves() {
+		f.table.MarkLeaving(f.me)
 	}
 	for name := range f.changes {
 		f.changed(name)
@@ -108,14 +92,14 @@ func (f *Fleet[T]) list(prefix string) error {
 	default:
 		close(f.ready)
 	}
-	for t := range f.table.tenants.all() {
-		if f.openTenants[t.name] != nil || len(t.plans) > 0 || t.owner != nil && t.owner.owner == f.me {
+	for t := range f.table.All() {
+		if f.openTenants[t.Name] != nil || t.Planned() || t.Owner != nil && t.Owner.Owner == f.me {
 			f.reconcile(t)
 		}
 	}
 	f.adopt()
 	f.wake()
-	f.planner.wake() // it may have begun with the table of before
+	f.planner.Wake() // it may have begun with the table of before
 	return nil
 }
 
@@ -125,15 +109,15 @@ func (f *Fleet[T]) observe(changes []tenure.Event) {
 	defer f.mu.Unlock()
 	now := time.Now()
 	for _, e := range changes {
-		var t *tenant
+		var t *state.Tenant
 		if e.Index != 0 {
-			t = f.table.put(e.Record, now)
+			t = f.table.Put(e.Record, now)
 		} else {
-			f.table.noteExpiry(e, now)
+			f.table.NoteExpiry(e, now)
 			f.wake()
 		}
 		if t != nil {
-			f.changed(t.name)
+			f.changed(t.Name)
 			f.reconcile(t)
 			continue
 		}
@@ -143,17 +127,17 @@ func (f *Fleet[T]) observe(changes []tenure.Event) {
 	}
 	f.changed("")
 	f.adopt()
-	if len(f.table.orphans) > 0 {
+	if f.table.HasOrphans() {
 		f.wake()
 	}
-	f.planner.wake()
+	f.planner.Wake()
 }
 
 // reconcile does what a tenant asks of this replica now. It is called with the lock
 // held, whenever something about the tenant has changed.
-func (f *Fleet[T]) reconcile(t *tenant) {
-	p, to := f.openTenants[t.name], t.taker
-	switch taking := f.taking[t.name]; {
+func (f *Fleet[T]) reconcile(t *state.Tenant) {
+	p, to := f.openTenants[t.Name], t.Taker
+	switch taking := f.taking[t.Name]; {
 	case taking != nil:
 		if !taking.ready && f.inVain(t, taking) {
 			taking.vain = true
@@ -162,35 +146,35 @@ func (f *Fleet[T]) reconcile(t *tenant) {
 	case p != nil && p.lease.Err() != nil: // lost
 		p.cancel(p.lease.Err())
 		f.giveUp(p, nil)
-	case p != nil && t.retired:
+	case p != nil && t.Retired:
 		f.giveUp(p, nil)
-	case p != nil && to.runs() && to.owner != f.me && t.epoch >= p.lease.Epoch():
+	case p != nil && to.Runs() && to.Owner != f.me && t.Epoch >= p.lease.Epoch():
 		f.giveUp(p, to)
 	case p != nil && p.opened.Err() != nil && p.lease.AssertHeld() == nil:
 		f.giveUp(p, nil) // it was cut off and has the lease again, but what Open began has ended
 	case p != nil || f.life.Err() != nil:
-	case t.owner != nil && t.owner.owner == f.me:
+	case t.Owner != nil && t.Owner.Owner == f.me:
 		f.noteGrant(t)
 	default:
-		if to, _ := t.proposed(); to != nil && to.owner == f.me && f.table.takes(to) && !t.retired {
+		if to, _ := t.Proposed(); to != nil && to.Owner == f.me && f.table.Takes(to) && !t.Retired {
 			f.take(t, true)
 		}
 	}
 }
 
 // inVain reports whether this replica has to stop to get ready for a tenant, or to queue for it.
-func (f *Fleet[T]) inVain(t *tenant, taking *taking) bool {
+func (f *Fleet[T]) inVain(t *state.Tenant, taking *taking) bool {
 	switch {
-	case f.table.vacates(f.table.peer(f.me)) != "":
+	case f.table.Vacates(f.table.Peer(f.me)) != "":
 		return true // it may have no tenants any more
 	case taking.planned:
 		// Its owner has gone, or another replica was faster: nobody is to wait until this one
 		// is ready.
-		return t.epoch != taking.epoch || t.abandoned()
+		return t.Epoch != taking.epoch || t.Abandoned()
 	}
 	// Somebody else was first, or is not dead after all; or this replica was given what it
 	// queues for.
-	return t.served() && (t.owner.owner != f.me || time.Since(t.since) > f.cfg.TTL/tendings)
+	return t.Served() && (t.Owner.Owner != f.me || time.Since(t.Since) > f.cfg.TTL/tendings)
 }
 
 // takeOrphans takes over the tenants that nobody serves and that fall to this replica,
@@ -201,7 +185,7 @@ func (f *Fleet[T]) takeOrphans() {
 	for {
 		select {
 		case <-f.woken:
-			sleep(f.life, collect)
+			task.Sleep(f.life, collect)
 		case <-tick.C:
 		case <-f.life.Done():
 			return
@@ -209,11 +193,11 @@ func (f *Fleet[T]) takeOrphans() {
 		start := time.Now()
 		f.mu.Lock()
 		f.leaveQueues()
-		for _, t := range f.table.orphansFor(f.me, time.Now()) {
+		for _, t := range f.table.OrphansFor(f.me, time.Now()) {
 			f.take(t, false)
 		}
 		f.mu.Unlock()
-		sleep(f.life, restPerTending*time.Since(start)) // sharing many out takes its time on every replica
+		task.Sleep(f.life, restPerTending*time.Since(start)) // sharing many out takes its time on every replica
 	}
 }
 
@@ -221,19 +205,19 @@ func (f *Fleet[T]) takeOrphans() {
 // called with the lock held.
 func (f *Fleet[T]) leaveQueues() {
 	for name := range f.taking {
-		f.reconcile(f.table.tenant(name))
+		f.reconcile(f.table.Tenant(name))
 	}
 }
 
 // checkLeases finds the leases that were lost, and those that are this replica's and that
 // nobody here has.
 func (f *Fleet[T]) checkLeases() {
-	for sleep(f.life, f.cfg.TTL/tendings); f.life.Err() == nil; sleep(f.life, f.cfg.TTL/tendings) {
+	for task.Sleep(f.life, f.cfg.TTL/tendings); f.life.Err() == nil; task.Sleep(f.life, f.cfg.TTL/tendings) {
 		f.mu.Lock()
 		for name := range f.openTenants {
-			f.reconcile(f.table.tenant(name))
+			f.reconcile(f.table.Tenant(name))
 		}
-		for _, t := range f.table.peer(f.me).tenants {
+		for _, t := range f.table.Peer(f.me).Tenants {
 			f.reconcile(t)
 		}
 		f.adopt()
@@ -283,17 +267,17 @@ func (f *Fleet[T]) setWarming(name string, warming bool) {
 // and spells it anew when the replica begins to leave. It tells announced once,
 // when the others can see it and it has seen them, or why that will never be.
 func (f *Fleet[T]) announce(announced chan<- error) {
-	m := Member{Replica: f.cfg.Replica, Addr: f.cfg.Addr, Version: f.cfg.Version}
-	leaving := f.leaving
+	m := state.Member{Replica: f.cfg.Replica, Addr: f.cfg.Addr, Version: f.cfg.Version}
+	leaving := f.leaving.Done()
 	var before *holder.Lease
 	for f.life.Err() == nil {
-		lease, err := f.holder.AcquireWait(f.life, f.keys.member(f.me, m), sign)
+		lease, err := f.holder.AcquireWait(f.life, f.keys.Member(f.me, m), task.Sign)
 		if errors.Is(err, tenure.ErrStopped) {
 			tell(announced, err)
 			return
 		}
 		if err != nil {
-			sleep(f.life, retry)
+			task.Sleep(f.life, task.Retry)
 			continue
 		}
 		f.awaitTable(announced)
@@ -326,15 +310,5 @@ func tell(listener chan<- error, err error) {
 	select {
 	case listener <- err:
 	default:
-	}
-}
-
-// sleep waits for d or until ctx ends.
-func sleep(ctx context.Context, d time.Duration) {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-ctx.Done():
 	}
 }

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 
-	"example.com/tenure"
+	"example.com/tenure/internal/fleet/state"
 )
 
 // ErrNoTenant says that the fleet has no such tenant.
@@ -26,11 +26,8 @@ type ElsewhereError struct {
 }
 
 // elsewhere is for a peer that runs.
-func elsewhere(tenant string, p *peer) *ElsewhereError {
-	if p.gone.Err() != nil { // it came back while nobody looked
-		p.markBack()
-	}
-	return &ElsewhereError{Tenant: tenant, Owner: Owner{Replica: p.Replica, Addr: p.Addr}, gone: p.gone}
+func elsewhere(tenant string, p *state.Peer) *ElsewhereError {
+	return &ElsewhereError{Tenant: tenant, Owner: Owner{Replica: p.Replica, Addr: p.Addr}, gone: p.Gone()}
 }
 
 // Error names the tenant, and the replica to ask.
@@ -81,58 +78,3 @@ func (f *Fleet[T]) do(ctx context.Context, p *openTenant[T], work func(ctx conte
 
 // inside is the key of a context that belongs to a request of the tenant.
 type inside struct{ tenant string }
-
-// find returns the tenant once it is open here, with the caller counted among its
-// requests until it calls leave. It gives up when wait ends.
-func (f *Fleet[T]) find(ctx, wait context.Context, tenant string) (*openTenant[T], error) {
-	nested := ctx.Value(inside{tenant}) != nil
-	for {
-		p, changed, err := f.locate(tenant, nested)
-		if p != nil || err != nil {
-			return p, err
-		}
-		select {
-		case <-changed:
-		case <-f.life.Done():
-			return nil, &tenure.UnavailableError{Key: f.keys.tenant(tenant), Reason: "nothing was done", Err: ErrClosed}
-		case <-wait.Done():
-			return nil, &tenure.UnavailableError{Key: f.keys.tenant(tenant), Reason: "nobody serves it at the moment", Err: wait.Err()}
-		}
-	}
-}
-
-// locate looks once. If the tenant is on its way, all it returns is a channel that
-// is closed when that has changed.
-func (f *Fleet[T]) locate(name string, nested bool) (*openTenant[T], <-chan struct{}, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if p := f.openTenants[name]; p != nil {
-		if p.lease.AssertHeld() == nil && p.opened.Err() == nil && p.enter(nested) { // else another replica may have it, or what Open began has ended
-			return p, nil, nil
-		}
-		f.reconcile(f.table.tenant(name)) // after an outage it is to be opened anew at once
-	}
-	t := f.table.tenants.get(name)
-	coming := f.taking[name] // which the table may not know of yet
-	known := t != nil && t.known()
-	switch {
-	case known && t.served() && t.owner.owner != f.me && !t.taker.runs() && (coming == nil || !coming.ready): // also while this replica warms up
-		return nil, nil, elsewhere(name, t.owner)
-	case coming != nil || known:
-	case f.cfg.Tenants.list != nil || !isTenant(name):
-		return nil, nil, fmt.Errorf("%.64q: %w", name, ErrNoTenant)
-	default:
-		// All who are asked for it at once have it served by the same replica.
-		p := f.table.nominee(name)
-		switch {
-		case p == nil:
-			return nil, f.nextChange(""), nil
-		case p.owner != f.me:
-			err := elsewhere(name, p)
-			err.isNew = true
-			return nil, nil, err
-		}
-		f.take(f.table.tenant(name), false)
-	}
-	return nil, f.nextChange(name), nil
-}

@@ -3,13 +3,11 @@ package fleet
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
-	"errors"
-	"fmt"
-	"slices"
 	"time"
 
 	"example.com/tenure"
+	"example.com/tenure/internal/fleet/placement"
+	"example.com/tenure/internal/fleet/state"
 )
 
 // A Status is what a fleet's leases say of it.
@@ -20,6 +18,26 @@ type Status struct {
 	Moves    []Move     `json:"moves"`    // under way
 	Unserved []Unserved `json:"unserved"` // tenants that nobody serves
 	Cordons  []string   `json:"cordons"`  // replicas that get no tenants, running or not
+
+	// Quarantined lists the tenants that are not opened because they crashed replicas.
+	Quarantined []Quarantined `json:"quarantined,omitempty"`
+	// OnDemand says that tenants sleep when idle. Tenants then counts the awake ones.
+	OnDemand bool `json:"on_demand,omitempty"`
+}
+
+// A Quarantined is a tenant that was being opened when replicas crashed.
+type Quarantined struct {
+	Tenant  string    `json:"tenant"`
+	Crashes int       `json:"crashes"`
+	Until   time.Time `json:"until"` // the next attempt to open it
+}
+
+// A Member is a running replica of a fleet.
+type Member struct {
+	Replica string `json:"replica"`
+	Addr    string `json:"addr"`
+	Version string `json:"version,omitempty"`
+	Leaving bool   `json:"leaving,omitempty"` // its tenants are being handed over
 }
 
 // A Replica is one of a [Status].
@@ -30,6 +48,16 @@ type Replica struct {
 	Plans    bool   `json:"plans,omitempty"`
 	Cordoned bool   `json:"cordoned,omitempty"`
 	Dead     bool   `json:"dead,omitempty"` // it has not renewed its leases
+
+	Unreachable bool `json:"unreachable,omitempty"` // its peers cannot connect to it
+	WrongMode   bool `json:"wrong_mode,omitempty"`  // it runs without OnDemand in an on-demand fleet
+
+	// The remaining fields are set in on-demand fleets only. The counts start
+	// with the replica and are up to 10 s old.
+	MaxOpen   int    `json:"max_open,omitempty"`
+	Full      bool   `json:"full,omitempty"`      // it has MaxOpen busy tenants
+	Evictions uint64 `json:"evictions,omitempty"` // tenants closed to free a slot
+	Refusals  uint64 `json:"refusals,omitempty"`  // requests that got ErrFull
 }
 
 // A Move is a tenant on its way from one replica to another.
@@ -39,6 +67,16 @@ type Move struct {
 	To     string `json:"to"`
 	Why    string `json:"why"`
 }
+
+// A reason says why a tenant is moved.
+type reason string
+
+// Reasons for a move.
+const (
+	Leaving  = reason(placement.Leaving)  // its replica leaves
+	Cordoned = reason(placement.Cordoned) // its replica is cordoned
+	Balance  = reason(placement.Balance)  // its replica has more than others
+)
 
 // An Unserved is a tenant that nobody serves.
 type Unserved struct {
@@ -55,7 +93,7 @@ type Unserved struct {
 func (f *Fleet[T]) Status() Status {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.table.status()
+	return publicStatus(f.table.Status())
 }
 
 // ReadStatus returns what the leases say of a fleet, without being a part of it. The
@@ -63,72 +101,41 @@ func (f *Fleet[T]) Status() Status {
 func ReadStatus(ctx context.Context, c interface {
 	List(ctx context.Context, l tenure.Listing) (tenure.Page, error)
 }, name string) (Status, error) {
-	t := newTable(name)
-	for cursor, more := "", true; more; more = cursor != "" {
-		page, err := c.List(ctx, tenure.Listing{Prefix: name + "/", Limit: tenure.MaxListing, Cursor: cursor})
-		if err != nil {
-			return Status{}, err
-		}
-		for _, v := range page.Views {
-			t.list(v, time.Time{})
-			if v.Expired && t.isMember(v.Record.Key) {
-				t.noteExpiry(tenure.Event{Kind: tenure.EventExpired, Record: v.Record}, time.Time{})
-			}
-		}
-		cursor = page.Cursor
+	s, err := state.ReadStatus(ctx, c, name)
+	if err != nil {
+		return Status{}, err
 	}
-	return t.status(), nil
+	return publicStatus(s), nil
 }
 
-func (t *table) status() Status {
-	s := Status{Fleet: string(t.keys), Replicas: []Replica{}, Moves: []Move{}, Unserved: []Unserved{}, Cordons: []string{}}
-	for _, p := range t.peers {
-		if !p.runs() && len(p.tenants) == 0 {
-			continue
-		}
-		_, cordoned := t.cordons[p.Replica]
-		s.Replicas = append(s.Replicas, Replica{
-			Member: p.Member, Owner: p.owner, Tenants: len(p.tenants), Plans: p == t.planner, Cordoned: cordoned, Dead: !p.runs(),
-		})
+func publicStatus(s state.Status) Status {
+	return Status{
+		Fleet: s.Fleet, Tenants: s.Tenants, Cordons: s.Cordons, OnDemand: s.OnDemand,
+		Replicas:    convert(s.Replicas, publicReplica),
+		Moves:       convert(s.Moves, func(m state.Move) Move { return Move(m) }),
+		Unserved:    convert(s.Unserved, func(u state.Unserved) Unserved { return Unserved(u) }),
+		Quarantined: convert(s.Quarantined, func(q state.Quarantined) Quarantined { return Quarantined(q) }),
 	}
-	for n := range t.tenants.all() {
-		if !n.known() {
-			continue
-		}
-		s.Tenants++
-		to, why := n.proposed()
-		switch {
-		case !n.served():
-			u := Unserved{Tenant: n.name, Since: n.lost, Barred: replicas(n.barred)}
-			if n.last != nil {
-				u.Last = n.last.Replica
-			}
-			s.Unserved = append(s.Unserved, u)
-		case to != nil && to != n.owner:
-			s.Moves = append(s.Moves, Move{Tenant: n.name, From: n.owner.Replica, To: to.Replica, Why: string(why)})
-		}
-	}
-	for replica := range t.cordons {
-		s.Cordons = append(s.Cordons, replica)
-	}
-	slices.Sort(s.Cordons)
-	slices.SortFunc(s.Replicas, func(a, b Replica) int {
-		return cmp.Or(cmp.Compare(a.Replica, b.Replica), cmp.Compare(a.Owner, b.Owner))
-	})
-	slices.SortFunc(s.Moves, func(a, b Move) int { return cmp.Compare(a.Tenant, b.Tenant) })
-	slices.SortFunc(s.Unserved, func(a, b Unserved) int { return cmp.Compare(a.Tenant, b.Tenant) })
-	return s
 }
 
-func replicas(peers []*peer) []string {
-	var names []string
-	for _, p := range peers {
-		if p.runs() {
-			names = append(names, p.Replica)
-		}
+func publicReplica(r state.Replica) Replica {
+	return Replica{
+		Member: Member(r.Member), Owner: r.Owner, Tenants: r.Tenants, Plans: r.Plans, Cordoned: r.Cordoned, Dead: r.Dead,
+		Unreachable: r.Unreachable, WrongMode: r.WrongMode,
+		MaxOpen: r.MaxOpen, Full: r.Full, Evictions: r.Evictions, Refusals: r.Refusals,
 	}
-	slices.Sort(names)
-	return names
+}
+
+// convert maps a slice. It keeps nil and empty apart, as JSON does.
+func convert[From, To any](from []From, one func(From) To) []To {
+	if from == nil {
+		return nil
+	}
+	to := make([]To, len(from))
+	for i := range from {
+		to[i] = one(from[i])
+	}
+	return to
 }
 
 // Cordon says that a replica of a fleet gets no tenants any more, and has those
@@ -138,56 +145,19 @@ func Cordon(ctx context.Context, c tenure.Store, fleet, replica string) error {
 	if err := cmp.Or(validateName("name", fleet, 64), validateName("replica", replica, 64)); err != nil {
 		return err
 	}
-	return mark(ctx, c, fleet, keys(fleet).cordon(replica))
+	return state.Mark(ctx, c, fleet, state.Keys(fleet).Cordon(replica))
 }
 
 // Uncordon ends a Cordon. One that does not stand is no error.
 func Uncordon(ctx context.Context, c Cluster, fleet, replica string) error {
-	key := keys(fleet).cordon(replica)
+	key := state.Keys(fleet).Cordon(replica)
 	page, err := c.List(ctx, tenure.Listing{Prefix: key})
 	if err != nil {
 		return err
 	}
 	for _, v := range page.Views {
 		if v.Record.Key == key && v.Record.Held {
-			return unmark(ctx, c, fleet, key)
-		}
-	}
-	return nil
-}
-
-// mark acquires keys that count for as long as they are held, expired or not.
-func mark(ctx context.Context, c tenure.Store, fleet string, keys ...string) error {
-	req := tenure.AcquireRequest{Owner: fleet, Asks: make([]tenure.Ask, len(keys))}
-	for i, key := range keys {
-		req.Asks[i] = tenure.Ask{Key: key, RequestID: rand.Text(), TTL: tenure.MinTTL}
-	}
-	for _, r := range c.Acquire(ctx, req) {
-		var held *tenure.HeldError
-		if r.Err != nil && !(errors.As(r.Err, &held) && held.Record.Held) { // else it is there
-			return r.Err
-		}
-	}
-	return nil
-}
-
-// unmark takes marks away, each over as a one-off key first: that leaves no record, and unlike a
-// forget it declares no data dead whose key was not acquired since the cluster was bootstrapped.
-func unmark(ctx context.Context, c tenure.Store, fleet string, keys ...string) error {
-	req := tenure.AcquireRequest{Owner: fleet, Asks: make([]tenure.Ask, len(keys))}
-	for i, key := range keys { // a mark that was just made has not expired yet
-		req.Asks[i] = tenure.Ask{Key: key, RequestID: rand.Text(), TTL: tenure.MinTTL, Wait: 10 * tenure.MinTTL, OneOff: true}
-	}
-	marks := make([]tenure.Ending, len(keys))
-	for i, r := range c.Acquire(ctx, req) {
-		if r.Err != nil {
-			return fmt.Errorf("%s: %w", keys[i], r.Err)
-		}
-		marks[i] = tenure.Ending{Key: keys[i], Epoch: r.Grant.Record.Epoch}
-	}
-	for i, r := range c.Release(ctx, tenure.ReleaseRequest{Owner: fleet, Endings: marks}) {
-		if r.Err != nil && !errors.Is(r.Err, tenure.ErrLost) { // it has gone by itself
-			return fmt.Errorf("%s: %w", keys[i], r.Err)
+			return state.Unmark(ctx, c, fleet, key)
 		}
 	}
 	return nil

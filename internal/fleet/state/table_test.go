@@ -1,4 +1,4 @@
-package fleet
+package state
 
 import (
 	"fmt"
@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"example.com/tenure"
+	"example.com/tenure/internal/fleet/placement"
 )
 
 func TestMain(m *testing.M) {
@@ -24,17 +25,17 @@ func TestMain(m *testing.M) {
 // watch had fallen behind when it went.
 func TestGoneUnseen(t *testing.T) {
 	now := time.Now()
-	member := tenure.Record{Key: keys("f").member("r1/a", Member{Replica: "r1"}), Owner: "r1/a", Epoch: 1, Held: true}
-	served := tenure.Record{Key: keys("f").tenant("t"), Owner: "r1/a", Epoch: 1, Held: true}
+	member := tenure.Record{Key: Keys("f").Member("r1/a", Member{Replica: "r1"}), Owner: "r1/a", Epoch: 1, Held: true}
+	served := tenure.Record{Key: Keys("f").Tenant("t"), Owner: "r1/a", Epoch: 1, Held: true}
 	for _, listed := range [][]tenure.Record{{}, {served}, {served, member}} {
-		before, after := newTable("f"), newTable("f")
-		before.put(member, now)
-		gone := before.peer("r1/a").gone
+		before, after := NewTable("f"), NewTable("f")
+		before.Put(member, now)
+		gone := before.Peer("r1/a").gone
 		for _, r := range listed {
-			after.put(r, now)
+			after.Put(r, now)
 		}
 		after.follow(before)
-		if runs := after.peer("r1/a").runs(); (gone.Err() == nil) != runs {
+		if runs := after.Peer("r1/a").Runs(); (gone.Err() == nil) != runs {
 			t.Errorf("with %d records it runs: %t, and is gone: %v", len(listed), runs, gone.Err())
 		}
 	}
@@ -43,27 +44,27 @@ func TestGoneUnseen(t *testing.T) {
 // Goal: where two replicas see a fleet differently, and each leaves a dead one's tenant to
 // the other, it is taken soon after it can be had.
 func TestLeftToEachOther(t *testing.T) {
-	now, tables := time.Now(), make(map[string]*table)
+	now, tables := time.Now(), make(map[string]*Table)
 	owners := []string{"r1/a", "r2/b", "r3/c"}
-	dead := tenure.Record{Key: keys("f").member(owners[0], Member{Replica: "r1"}), Owner: owners[0], Epoch: 1, Held: true}
+	dead := tenure.Record{Key: Keys("f").Member(owners[0], Member{Replica: "r1"}), Owner: owners[0], Epoch: 1, Held: true}
 	for _, me := range owners[1:] {
-		tables[me] = newTable("f")
+		tables[me] = NewTable("f")
 		for _, owner := range owners {
-			tables[me].put(tenure.Record{Key: keys("f").member(owner, Member{}), Owner: owner, Epoch: 1, Held: true}, now)
+			tables[me].Put(tenure.Record{Key: Keys("f").Member(owner, Member{}), Owner: owner, Epoch: 1, Held: true}, now)
 			for i := range 3 { // they have others, but I have more
 				if owner != owners[0] && (owner == me || i == 0) {
-					tables[me].put(tenure.Record{Key: keys("f").tenant(owner + string(rune('0'+i))), Owner: owner, Epoch: 1, Held: true}, now)
+					tables[me].Put(tenure.Record{Key: Keys("f").Tenant(owner + string(rune('0'+i))), Owner: owner, Epoch: 1, Held: true}, now)
 				}
 			}
 		}
-		tables[me].put(tenure.Record{Key: keys("f").tenant("t"), Owner: owners[0], Epoch: 1, Held: true}, now)
+		tables[me].Put(tenure.Record{Key: Keys("f").Tenant("t"), Owner: owners[0], Epoch: 1, Held: true}, now)
 	}
 	taken := func(kind tenure.EventKind) (by []string) {
 		for _, me := range owners[1:] {
 			if kind != 0 {
-				tables[me].noteExpiry(tenure.Event{Kind: kind, Record: dead}, now)
+				tables[me].NoteExpiry(tenure.Event{Kind: kind, Record: dead}, now)
 			}
-			for range tables[me].orphansFor(me, now) {
+			for range tables[me].OrphansFor(me, now) {
 				by = append(by, me)
 			}
 		}
@@ -75,7 +76,7 @@ func TestLeftToEachOther(t *testing.T) {
 	for _, me := range owners[1:] { // now they know the same
 		for _, owner := range owners[1:] {
 			for i := range 3 {
-				tables[me].put(tenure.Record{Key: keys("f").tenant(owner + string(rune('0'+i))), Owner: owner, Epoch: 1, Held: true}, now)
+				tables[me].Put(tenure.Record{Key: Keys("f").Tenant(owner + string(rune('0'+i))), Owner: owner, Epoch: 1, Held: true}, now)
 			}
 		}
 	}
@@ -88,11 +89,11 @@ func TestLeftToEachOther(t *testing.T) {
 // Goal: a replica that says something new of itself while the cluster is away holds two keys
 // for a while. It runs as long as it renews one of them.
 func TestTwoMemberKeys(t *testing.T) {
-	now, f := time.Now(), newTable("f")
+	now, f := time.Now(), NewTable("f")
 	var said []tenure.Record
 	for _, leaving := range []bool{false, true} {
-		said = append(said, tenure.Record{Key: f.member("r1/a", Member{Leaving: leaving}), Owner: "r1/a", Epoch: 1, Held: true})
-		f.put(said[len(said)-1], now)
+		said = append(said, tenure.Record{Key: f.Member("r1/a", Member{Leaving: leaving}), Owner: "r1/a", Epoch: 1, Held: true})
+		f.Put(said[len(said)-1], now)
 	}
 	for i, step := range []struct {
 		key  int
@@ -102,9 +103,9 @@ func TestTwoMemberKeys(t *testing.T) {
 		{0, tenure.EventOverdue, true}, {0, tenure.EventExpired, true}, {1, tenure.EventOverdue, false},
 		{1, tenure.EventRenewed, true}, {1, tenure.EventExpired, false}, {0, tenure.EventRenewed, true},
 	} {
-		f.noteExpiry(tenure.Event{Kind: step.kind, Record: said[step.key]}, now)
-		if p := f.peer("r1/a"); p.runs() != step.runs || p.expired && step.runs {
-			t.Errorf("step %d: it runs: %t, expired: %t", i, p.runs(), p.expired)
+		f.NoteExpiry(tenure.Event{Kind: step.kind, Record: said[step.key]}, now)
+		if p := f.Peer("r1/a"); p.Runs() != step.runs || p.expired && step.runs {
+			t.Errorf("step %d: it runs: %t, expired: %t", i, p.Runs(), p.expired)
 		}
 	}
 }
@@ -112,14 +113,14 @@ func TestTwoMemberKeys(t *testing.T) {
 // Goal: a replica that was taken for dead, and is there when the keys are listed anew, is
 // one to which requests are passed on again.
 func TestBackUnseen(t *testing.T) {
-	now, before, after := time.Now(), newTable("f"), newTable("f")
-	member := tenure.Record{Key: before.member("r1/a", Member{}), Owner: "r1/a", Epoch: 1, Held: true}
-	before.put(member, now)
-	before.noteExpiry(tenure.Event{Kind: tenure.EventExpired, Record: member}, now)
-	after.put(member, now.Add(time.Second))
+	now, before, after := time.Now(), NewTable("f"), NewTable("f")
+	member := tenure.Record{Key: before.Member("r1/a", Member{}), Owner: "r1/a", Epoch: 1, Held: true}
+	before.Put(member, now)
+	before.NoteExpiry(tenure.Event{Kind: tenure.EventExpired, Record: member}, now)
+	after.Put(member, now.Add(time.Second))
 	after.follow(before)
-	if p := after.peer("r1/a"); !p.runs() || p.gone.Err() != nil || !p.since.Equal(now) {
-		t.Errorf("it runs: %t, gone: %v, seen first %v later", p.runs(), p.gone.Err(), p.since.Sub(now))
+	if p := after.Peer("r1/a"); !p.Runs() || p.gone.Err() != nil || !p.since.Equal(now) {
+		t.Errorf("it runs: %t, gone: %v, seen first %v later", p.Runs(), p.gone.Err(), p.since.Sub(now))
 	}
 }
 
@@ -127,30 +128,30 @@ func TestBackUnseen(t *testing.T) {
 // when the tenant has another owner.
 func TestPlans(t *testing.T) {
 	now := time.Now()
-	k, table := keys("f"), newTable("f")
+	k, table := Keys("f"), NewTable("f")
 	for _, owner := range []string{"r1/a", "r2/b"} {
-		table.put(tenure.Record{Key: k.member(owner, Member{}), Owner: owner, Epoch: 1, Held: true}, now)
+		table.Put(tenure.Record{Key: k.Member(owner, Member{}), Owner: owner, Epoch: 1, Held: true}, now)
 	}
-	plan := tenure.Record{Key: k.plan("r2/b", "a/b", Leaving), Owner: "r1/a", Epoch: 1, Held: true}
-	served := tenure.Record{Key: k.tenant("a/b"), Owner: "r1/a", Epoch: 1, Held: true}
+	plan := tenure.Record{Key: k.Plan("r2/b", "a/b", placement.Leaving), Owner: "r1/a", Epoch: 1, Held: true}
+	served := tenure.Record{Key: k.Tenant("a/b"), Owner: "r1/a", Epoch: 1, Held: true}
 	stands := func(when string, want bool) {
-		to, why := table.tenant("a/b").proposed()
-		if to != nil != want || want && (to.owner != "r2/b" || why != Leaving) {
+		to, why := table.Tenant("a/b").Proposed()
+		if to != nil != want || want && (to.Owner != "r2/b" || why != placement.Leaving) {
 			t.Errorf("%s: to %v, %s", when, to, why)
 		}
 	}
-	table.put(plan, now)
-	n := table.put(served, now)
+	table.Put(plan, now)
+	n := table.Put(served, now)
 	stands("listed", true)
 	served.Epoch, served.Owner = 2, "r2/b"
-	table.put(served, now)
+	table.Put(served, now)
 	stands("moved", false)
-	table.put(plan, now)
+	table.Put(plan, now)
 	stands("heard of", true)
 	plan.Held = false
-	table.put(plan, now)
+	table.Put(plan, now)
 	stands("released", false)
-	if n != table.tenant("a/b") || len(n.plans) > 0 {
+	if n != table.Tenant("a/b") || len(n.plans) > 0 {
 		t.Errorf("plans are left: %+v", n.plans)
 	}
 }
@@ -161,13 +162,13 @@ func TestRegister(t *testing.T) {
 	if r.get("t0") != nil {
 		t.Error("an empty register has a tenant")
 	}
-	var want []*tenant
+	var want []*Tenant
 	for i := range 10_000 {
 		want = append(want, r.add(fmt.Sprintf("t%d", i)))
 	}
 	for i, n := range want {
-		if name := fmt.Sprintf("t%d", i); n.name != name || r.get(name) != n || r.add(name) != n {
-			t.Fatalf("%s is %q first, and %p, %p and %p", name, n.name, n, r.get(name), r.add(name))
+		if name := fmt.Sprintf("t%d", i); n.Name != name || r.get(name) != n || r.add(name) != n {
+			t.Fatalf("%s is %q first, and %p, %p and %p", name, n.Name, n, r.get(name), r.add(name))
 		}
 	}
 	if got := slices.Collect(r.all()); !slices.Equal(got, want) {
@@ -181,30 +182,30 @@ func TestRegister(t *testing.T) {
 // Goal: a tenant that was lost once and served again is lost anew when it goes to a replica that
 // can't open it; but not each time that another one tries.
 func TestLostAnew(t *testing.T) {
-	f, start := newTable("f"), time.Now()
-	after := func(d time.Duration, r tenure.Record) { f.put(r, start.Add(d)) }
+	f, start := NewTable("f"), time.Now()
+	after := func(d time.Duration, r tenure.Record) { f.Put(r, start.Add(d)) }
 	serve := func(d time.Duration, epoch uint64, owner string) {
-		after(d, tenure.Record{Key: f.keys.tenant("t"), Owner: owner, Epoch: epoch, Held: true})
+		after(d, tenure.Record{Key: f.Keys.Tenant("t"), Owner: owner, Epoch: epoch, Held: true})
 	}
 	fail := func(d time.Duration, owner string) {
-		after(d, tenure.Record{Key: f.bar(owner, "t"), Owner: owner, Epoch: 1, Held: true})
+		after(d, tenure.Record{Key: f.Bar(owner, "t"), Owner: owner, Epoch: 1, Held: true})
 	}
 	for _, owner := range []string{"r2/b", "r3/c", "r4/d"} {
-		after(0, tenure.Record{Key: f.member(owner, Member{}), Owner: owner, Epoch: 1, Held: true})
+		after(0, tenure.Record{Key: f.Member(owner, Member{}), Owner: owner, Epoch: 1, Held: true})
 	}
 	serve(0, 1, "r1/a") // which has gone
 	serve(time.Second, 2, "r2/b")
-	again := newTable("f") // when that has gone, too
-	again.list(tenure.View{Record: tenure.Record{Key: f.keys.tenant("t"), Owner: "r2/b", Epoch: 2, Held: true}, Expired: true, FreeFor: time.Minute}, start)
+	again := NewTable("f") // when that has gone, too
+	again.List(tenure.View{Record: tenure.Record{Key: f.Keys.Tenant("t"), Owner: "r2/b", Epoch: 2, Held: true}, Expired: true, FreeFor: time.Minute}, start)
 	again.follow(f)
-	if lost := time.Since(again.tenant("t").lost); lost < time.Minute {
+	if lost := time.Since(again.Tenant("t").Lost); lost < time.Minute {
 		t.Errorf("listed anew it is lost since %v, want 1m", lost)
 	}
 	serve(time.Hour, 3, "r3/c")
 	fail(time.Hour+time.Second, "r3/c")
 	serve(time.Hour+time.Minute, 4, "r4/d")
 	fail(time.Hour+2*time.Minute, "r4/d")
-	if lost := f.tenant("t").lost.Sub(start); lost != time.Hour {
+	if lost := f.Tenant("t").Lost.Sub(start); lost != time.Hour {
 		t.Errorf("it is lost since %v after the start, want 1h", lost)
 	}
 }

@@ -1,4 +1,4 @@
-package fleet
+package state
 
 import (
 	"fmt"
@@ -26,10 +26,10 @@ func BenchmarkTable(b *testing.B) {
 	b.ReportAllocs()
 	var buffer []tenure.Event
 	for b.Loop() {
-		t, now := newTable("large"), time.Now()
+		t, now := NewTable("large"), time.Now()
 		for r := range replicas {
 			owner := fmt.Sprintf("r%d/abcdefghijklmnop", r)
-			t.put(tenure.Record{Key: t.member(owner, Member{}), Owner: owner, Epoch: 1, Held: true}, now)
+			t.Put(tenure.Record{Key: t.Member(owner, Member{}), Owner: owner, Epoch: 1, Held: true}, now)
 		}
 		for _, block := range blocks {
 			news, err := wire.DecodeFollowed(block)
@@ -41,7 +41,7 @@ func BenchmarkTable(b *testing.B) {
 				b.Fatal(err)
 			}
 			for i := range events {
-				t.put(events[i].Record, now)
+				t.Put(events[i].Record, now)
 			}
 			buffer = events
 		}

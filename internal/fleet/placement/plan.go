@@ -1,28 +1,28 @@
-package fleet
+package placement
 
 import (
 	"cmp"
 	"slices"
 )
 
-// A situation is all that a plan depends on. Everything in it goes by number:
+// A Situation is all that a plan depends on. Everything in it goes by number:
 // replicas by their place in Replicas, tenants by theirs in Tenants.
-type situation struct {
-	Replicas []replicaState
-	Tenants  []tenantState
+type Situation struct {
+	Replicas []Replica
+	Tenants  []Tenant
 	// Balance says how far the loads may be apart before tenants are moved for
 	// that alone.
-	Balance balance
+	Balance Balancing
 }
 
-// A replicaState is a replica as a plan sees it.
-type replicaState struct {
+// A Replica is a replica as a plan sees it.
+type Replica struct {
 	Target bool   // may be given tenants
-	Vacate reason // why its tenants have to go elsewhere, "" if they may stay
+	Vacate Reason // why its tenants have to go elsewhere, "" if they may stay
 }
 
-// A tenantState is a tenant as a plan sees it. One that moves already is not moved.
-type tenantState struct {
+// A Tenant is a tenant as a plan sees it. One that moves already is not moved.
+type Tenant struct {
 	Weight int64 // at least 1
 	At     int   // its owner, or where it is on its way to, which counts as done; -1 if it is free
 	Moving bool  // on its way
@@ -31,39 +31,39 @@ type tenantState struct {
 	Barred []int
 }
 
-// A balance says whether a plan evens the loads out.
-type balance int
+// A Balancing says whether a plan evens the loads out.
+type Balancing int
 
 const (
-	unbalanced balance = iota // not now
-	balanceBig                // if the gain is worth it
-	balanceAll                // as far as it goes: an earlier plan has begun it
+	Unbalanced Balancing = iota // not now
+	BalanceBig                  // if the gain is worth it
+	BalanceAll                  // as far as it goes: an earlier plan has begun it
 )
 
-// A reason says why a tenant is moved.
-type reason string
+// A Reason says why a tenant is moved.
+type Reason string
 
 // Reasons for a move.
 const (
-	Leaving  reason = "leaving"  // its replica leaves
-	Cordoned reason = "cordoned" // its replica is cordoned
-	Balance  reason = "balance"  // its replica has more than others
-	unowned  reason = "unowned"  // no replica that ran lately had it: it is given away, not moved
+	Leaving  Reason = "leaving"  // its replica leaves
+	Cordoned Reason = "cordoned" // its replica is cordoned
+	Balance  Reason = "balance"  // its replica has more than others
+	Unowned  Reason = "unowned"  // no replica that ran lately had it: it is given away, not moved
 )
 
-// A step is one move that a plan proposes.
-type step struct {
+// A Step is one move that a plan proposes.
+type Step struct {
 	Tenant, To int
-	Why        reason
+	Why        Reason
 }
 
-// plan proposes moves. It is a pure function, and the same situation always
+// Plan proposes moves. It is a pure function, and the same situation always
 // gives the same plan. It never moves a tenant to a replica that is no target
 // or is barred, never one that is on its way, and none twice.
-func plan(s situation) []step {
+func Plan(s Situation) []Step {
 	p := newPlanning(s)
 	p.vacate()
-	if s.Balance != unbalanced {
+	if s.Balance != Unbalanced {
 		p.even()
 	}
 	return p.steps
@@ -71,15 +71,15 @@ func plan(s situation) []step {
 
 // A planning is a plan in the making.
 type planning struct {
-	situation
+	Situation
 	load    []int64 // once all is done that is planned
 	now     []int64 // the same without the moves that have to wait
 	targets []int   // replicas that are, in order
-	steps   []step
+	steps   []Step
 }
 
-func newPlanning(s situation) *planning {
-	p := &planning{situation: s, load: make([]int64, len(s.Replicas))}
+func newPlanning(s Situation) *planning {
+	p := &planning{Situation: s, load: make([]int64, len(s.Replicas))}
 	p.Tenants = slices.Clone(s.Tenants) // each step counts as done
 	for i, r := range s.Replicas {
 		if r.Target {
@@ -98,7 +98,7 @@ func newPlanning(s situation) *planning {
 // move plans a move. One for the balance is no step yet if the tenant stays for
 // now; it counts, so that nobody else's tenants are moved in its place, only to be
 // moved back later.
-func (p *planning) move(tenant, to int, why reason) {
+func (p *planning) move(tenant, to int, why Reason) {
 	t := &p.Tenants[tenant]
 	shift(p.load, t.At, to, t.Weight)
 	if why == Balance && (t.Stays || p.now[t.At]-p.now[to] <= t.Weight) {
@@ -106,7 +106,7 @@ func (p *planning) move(tenant, to int, why reason) {
 	}
 	shift(p.now, t.At, to, t.Weight)
 	t.At, t.Moving = to, true
-	p.steps = append(p.steps, step{Tenant: tenant, To: to, Why: why})
+	p.steps = append(p.steps, Step{Tenant: tenant, To: to, Why: why})
 }
 
 func shift(load []int64, from, to int, weight int64) {
@@ -119,9 +119,9 @@ func shift(load []int64, from, to int, weight int64) {
 // vacate moves the tenants that are free, and those of replicas that leave or are
 // cordoned, the heaviest first, each to the target with the least load.
 func (p *planning) vacate() {
-	why := func(t *tenantState) reason {
+	why := func(t *Tenant) Reason {
 		if t.At < 0 {
-			return unowned
+			return Unowned
 		}
 		return p.Replicas[t.At].Vacate
 	}
@@ -184,7 +184,7 @@ func (p *planning) narrow(movable []tenantsByWeight, least int64) (moved bool) {
 	for len(p.targets) > 1 {
 		fullest, emptiest := p.extremes()
 		gap := p.load[fullest] - p.load[emptiest]
-		if gap <= 1 || p.Balance == balanceBig && gap <= least {
+		if gap <= 1 || p.Balance == BalanceBig && gap <= least {
 			return moved
 		}
 		tenant := movable[fullest].take(gap, least, func(i int) bool { return !slices.Contains(p.Tenants[i].Barred, emptiest) })
@@ -193,7 +193,7 @@ func (p *planning) narrow(movable []tenantsByWeight, least int64) (moved bool) {
 			continue
 		}
 		p.move(tenant, emptiest, Balance)
-		p.Balance, moved = balanceAll, true
+		p.Balance, moved = BalanceAll, true
 	}
 	return moved
 }
@@ -269,73 +269,4 @@ func (s *tenantsByWeight) pick(weight int64, fits func(tenant int) bool) int {
 		}
 	}
 	return -1
-}
-
-// A candidate is a replica that may take over tenants which nobody serves.
-type candidate struct {
-	Hash uint64 // of its owner
-	Load int    // tenants that it has
-}
-
-// An orphan is a tenant that nobody serves.
-type orphan struct {
-	Hash   uint64 // of its name
-	Barred []int  // candidates that can't open it
-}
-
-// share says which candidate takes each orphan, or -1 where all are barred. Every
-// replica that sees the same comes to the same result, so each can take its part
-// without asking. An orphan goes to the first candidate in an order of its own that
-// has room, so that those of one replica are spread over all others and two
-// views that differ a little differ in few of them.
-func share(orphans []orphan, candidates []candidate) []int {
-	total := len(orphans)
-	for _, h := range candidates {
-		total += h.Load
-	}
-	load := make([]int, len(candidates))
-	for i, h := range candidates {
-		load[i] = h.Load
-	}
-	room := (total + len(candidates) - 1) / max(len(candidates), 1)
-	to := make([]int, len(orphans))
-	for i, o := range orphans {
-		to[i] = choose(o, candidates, load, room)
-		if to[i] >= 0 {
-			load[to[i]]++
-		}
-	}
-	return to
-}
-
-// choose returns the highest candidate in the orphan's order, of those with room if
-// there are any.
-func choose(o orphan, candidates []candidate, load []int, room int) int {
-	best, highest, roomy := -1, uint64(0), false
-	for i, h := range candidates {
-		rank, has := mix(o.Hash^h.Hash), load[i] < room
-		if roomy && !has || roomy == has && rank <= highest && best >= 0 || slices.Contains(o.Barred, i) {
-			continue
-		}
-		best, highest, roomy = i, rank, has
-	}
-	return best
-}
-
-// hash is the same in all processes and versions.
-func hash(name string) uint64 {
-	h := uint64(14695981039346656037) // FNV-1a
-	for i := range len(name) {
-		h = (h ^ uint64(name[i])) * 1099511628211
-	}
-	return mix(h)
-}
-
-// mix spreads the bits of x: the finalizer of splitmix64.
-func mix(x uint64) uint64 {
-	x ^= x >> 30
-	x *= 0xbf58476d1ce4e5b9
-	x ^= x >> 27
-	x *= 0x94d049bb133111eb
-	return x ^ x>>31
 }

@@ -1,4 +1,4 @@
-package fleet
+package state
 
 import (
 	"hash/maphash"
@@ -9,7 +9,7 @@ import (
 // every tenant when a fleet starts, and half the time of that would go into a map.
 type register struct {
 	cells  []cell // an open-addressed table of a power of two cells, at most four fifths in use
-	blocks []*[blockSize]tenant
+	blocks []*[blockSize]Tenant
 	n      int
 }
 
@@ -27,13 +27,13 @@ var registerSeed = maphash.MakeSeed()
 func registerHash(name string) uint32 { return uint32(maphash.String(registerSeed, name)) }
 
 // get returns a tenant, or nil if it is not there.
-func (r *register) get(name string) *tenant {
+func (r *register) get(name string) *Tenant {
 	t, _ := r.find(name, registerHash(name))
 	return t
 }
 
 // add returns a tenant, which is there from then on.
-func (r *register) add(name string) *tenant {
+func (r *register) add(name string) *Tenant {
 	hash := registerHash(name)
 	t, to := r.find(name, hash)
 	if t != nil {
@@ -44,28 +44,28 @@ func (r *register) add(name string) *tenant {
 		to = r.free(hash)
 	}
 	if r.n%blockSize == 0 {
-		r.blocks = append(r.blocks, new([blockSize]tenant))
+		r.blocks = append(r.blocks, new([blockSize]Tenant))
 	}
 	r.n++
 	*to = cell{hash, uint32(r.n)}
 	t = r.tenant(r.n)
-	t.name, t.unrest = name, &calm
+	t.Name, t.unrest = name, &calm
 	return t
 }
 
-func (r *register) tenant(number int) *tenant {
+func (r *register) tenant(number int) *Tenant {
 	return &r.blocks[(number-1)/blockSize][(number-1)%blockSize]
 }
 
 // find returns a tenant, or the cell that it would have.
-func (r *register) find(name string, hash uint32) (*tenant, *cell) {
+func (r *register) find(name string, hash uint32) (*Tenant, *cell) {
 	for at := int(hash); len(r.cells) > 0; at++ {
 		c := &r.cells[at&(len(r.cells)-1)]
 		if c.number == 0 {
 			return nil, c
 		}
 		if c.hash == hash {
-			if t := r.tenant(int(c.number)); t.name == name {
+			if t := r.tenant(int(c.number)); t.Name == name {
 				return t, c
 			}
 		}
@@ -93,8 +93,8 @@ func (r *register) grow() {
 }
 
 // all has every tenant, in the order in which they came.
-func (r *register) all() iter.Seq[*tenant] {
-	return func(yield func(*tenant) bool) {
+func (r *register) all() iter.Seq[*Tenant] {
+	return func(yield func(*Tenant) bool) {
 		for number := 1; number <= r.n && yield(r.tenant(number)); number++ {
 		}
 	}

@@ -1,0 +1,186 @@
+package fleet
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"example.com/tenure"
+	"example.com/tenure/holder"
+	"example.com/tenure/internal/fleet/state"
+	"example.com/tenure/internal/fleet/task"
+)
+
+// noteGrant sees to a tenure that this replica has and does not serve: the planner
+// acquired it for this replica, or its owner released it to this one when it had
+// stopped to wait for that. It is called with the lock held.
+func (f *Fleet[T]) noteGrant(t *state.Tenant) {
+	switch {
+	case t.Epoch == t.Over:
+	case f.table.Vacates(t.Owner) == "" && !t.Retired && !slices.Contains(t.Barred, t.Owner):
+		f.granted = append(f.granted, tenure.Tenure{Key: f.keys.Tenant(t.Name), Epoch: t.Epoch})
+	default:
+		f.giveBack(t)
+	}
+}
+
+// adopt takes over what was granted to this replica, all at once. What can't be had is
+// given back. It is called with the lock held, and doesn't wait.
+func (f *Fleet[T]) adopt() {
+	coming := &taking{planned: true, cancel: func() {}}
+	tenures, names := []tenure.Tenure(nil), []string(nil)
+	for _, t := range f.granted {
+		if name := strings.TrimPrefix(t.Key, f.keys.Tenant("")); f.taking[name] == nil && f.openTenants[name] == nil && f.life.Err() == nil {
+			f.taking[name] = coming
+			tenures, names = append(tenures, t), append(names, name)
+		}
+	}
+	if f.granted = nil; len(tenures) == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(f.life, f.cfg.TTL)
+	f.work.Go(func() {
+		defer cancel()
+		for i, got := range f.holder.Adopt(ctx, tenures, holder.Presence) {
+			if got.Err == nil {
+				f.work.Go(func() { f.finish(names[i], coming, f.open(names[i], got.Lease)) })
+				continue
+			}
+			f.taken(names[i], coming)
+			f.mu.Lock()
+			if t := f.table.Tenant(names[i]); t.Epoch == tenures[i].Epoch && f.taking[t.Name] == nil && f.openTenants[t.Name] == nil && f.life.Err() == nil {
+				f.giveBack(t)
+			}
+			f.mu.Unlock()
+		}
+	})
+}
+
+// giveBack releases a tenure that this replica has and will not serve. It is called
+// with the lock held, and doesn't wait.
+func (f *Fleet[T]) giveBack(t *state.Tenant) {
+	ending := tenure.Ending{Key: f.keys.Tenant(t.Name), Epoch: t.Epoch}
+	if _, held := f.holder.Lookup(ending.Key); held {
+		return // only its lease may end it, which closes the gate first
+	}
+	back := &taking{planned: true, cancel: func() {}}
+	f.taking[t.Name] = back
+	f.work.Go(func() {
+		for {
+			ctx, cancel := f.work.Finishing()
+			err := f.cfg.Cluster.Release(ctx, tenure.ReleaseRequest{Owner: f.me, Endings: []tenure.Ending{ending}})[0].Err
+			cancel()
+			if !errors.Is(err, tenure.ErrUnavailable) || f.life.Err() != nil {
+				break // it is over, by this or before
+			}
+			task.Sleep(f.life, task.Retry)
+		}
+		f.taken(t.Name, back)
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		t := f.table.Tenant(t.Name)
+		t.Ended(ending.Epoch)
+		f.reconcile(t)
+		f.adopt()
+	})
+}
+
+// taken ends a taking.
+func (f *Fleet[T]) taken(name string, t *taking) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.taking[name] == t {
+		delete(f.taking, name)
+	}
+	f.changed(name)
+	f.wake()
+}
+
+// A taking is a tenant that this replica is about to own.
+type taking struct {
+	planned bool
+	epoch   uint64 // of the tenure before
+	ready   bool   // its owner is about to give it, or has, whether the table knows that or not
+	vain    bool   // it was cancelled
+	cancel  context.CancelFunc
+}
+
+// take makes this replica the owner of a tenant and opens it. It is called with
+// the lock held, and doesn't wait.
+func (f *Fleet[T]) take(t *state.Tenant, planned bool) {
+	if _, ok := f.taking[t.Name]; ok || f.warming[t.Name] || f.openTenants[t.Name] != nil || f.life.Err() != nil {
+		return
+	}
+	ctx, cancel := context.WithTimeoutCause(f.life, f.cfg.moveTime(), errors.New("its owner did not hand it over"))
+	taking := &taking{planned: planned, epoch: t.Epoch, cancel: cancel}
+	f.taking[t.Name] = taking
+	f.work.Go(func() {
+		defer cancel()
+		f.finish(t.Name, taking, f.acquire(ctx, t.Name, taking))
+	})
+}
+
+// finish ends a taking: the tenant is here, or err says why not.
+func (f *Fleet[T]) finish(name string, t *taking, err error) {
+	f.taken(name, t)
+	f.mu.Lock()
+	if t.vain { // meanwhile the tenant may have been given to this replica, or have fallen to it
+		n := f.table.Tenant(name)
+		n.Offer(nil, time.Time{})
+		f.reconcile(n)
+		f.adopt()
+	}
+	f.mu.Unlock()
+	if err != nil && !errors.Is(err, tenure.ErrHeld) && !errors.Is(err, context.Canceled) {
+		f.cfg.Logger.Warn("a tenant could not be taken over", "tenant", name, "error", err)
+	}
+}
+
+// acquire gets the tenant's lease: from its owner, who gives it when it sees
+// that this replica is ready, or in the queue after one who is gone.
+func (f *Fleet[T]) acquire(ctx context.Context, name string, t *taking) error {
+	key := f.keys.Tenant(name)
+	if !t.planned {
+		lease, err := f.holder.AcquireWait(ctx, key, holder.Presence)
+		if err != nil {
+			return err
+		}
+		return f.open(name, lease)
+	}
+	if f.cfg.Warm != nil {
+		var err error
+		f.setWarming(name, true)
+		returned, hangs := f.work.Attend(ctx, func() {
+			defer f.setWarming(name, false)
+			_, err = task.Guard("Warm", func() (none struct{}, err error) { return none, cmp.Or(f.cfg.Warm(ctx, name), ctx.Err()) })
+		})
+		if hangs {
+			f.bar(name, 0, returned)
+			return fmt.Errorf("the tenant's Warm has not returned, though its context ended %v ago", f.cfg.Patience)
+		}
+		if errors.Is(ctx.Err(), context.Canceled) {
+			return ctx.Err() // it is not to come here any more
+		}
+		if err != nil {
+			f.bar(name, 0, nil)
+			return fmt.Errorf("warm up: %w", err)
+		}
+	}
+	f.mu.Lock()
+	t.ready = true
+	f.mu.Unlock()
+	ticket, err := f.holder.Acquire(ctx, f.keys.Move(name), task.Sign)
+	if err != nil {
+		return err
+	}
+	lease, err := f.holder.Collect(ctx, key, requestID(ticket.Epoch()), holder.Presence)
+	f.work.Go(func() { f.work.ReleaseAll([]*holder.Lease{ticket}) })
+	if err != nil {
+		return err
+	}
+	return f.open(name, lease)
+}

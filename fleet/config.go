@@ -1,0 +1,139 @@
+package fleet
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net"
+	"net/http"
+	"net/url"
+	"strings"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"example.com/tenure"
+	"example.com/tenure/holder"
+	"example.com/tenure/internal/logqueue"
+)
+
+// A Cluster is the lease cluster as a fleet uses it: a node or a client of one.
+type Cluster interface {
+	tenure.Store
+	List(ctx context.Context, l tenure.Listing) (tenure.Page, error)
+	Watch(o tenure.WatchOptions) (tenure.Watch, error)
+}
+
+// A Config describes a replica of a fleet that serves tenants with a T each.
+// Name and Cluster are required, and Replica and Open but for a gateway: without
+// Open the process serves no tenants, and its handlers pass every request on.
+type Config[T any] struct {
+	// Name is the fleet's, the same on all its replicas. All its keys start
+	// with it and a slash. At most 64 bytes, without a slash.
+	Name string
+	// Cluster has the leases. The fleet never closes it, and has to be closed
+	// before it.
+	Cluster Cluster
+	// Replica names this replica among the fleet's; a restarted one keeps its
+	// name. At most 64 bytes, without a slash.
+	Replica string
+	// Addr is where the other replicas reach the handlers of this one: HOST:PORT,
+	// or https://HOST:PORT; "" if requests are not passed on by HTTP.
+	Addr string
+	// Transport is how requests are passed on; nil is one like http's own, that
+	// takes a second to connect at most.
+	Transport http.RoundTripper
+	// Version is the program's. While replicas differ in it no tenant is moved
+	// for balance, since a roll-out moves it again.
+	Version string
+
+	// Tenants says which there are. The zero value is for a service that has a
+	// tenant as soon as somebody asks for it.
+	Tenants Tenants
+
+	// Warm, if it is set, prepares a tenant that is about to be handed over to
+	// this replica, while its owner still serves it: nothing may be written.
+	// An error leaves the tenant where it is, and so does a Warm that takes longer
+	// than the TTL and four times the Patience: ctx ends then.
+	Warm func(ctx context.Context, tenant string) error
+	// Open makes a tenant ready: this replica owns it from now on. The lease's
+	// epoch is the fencing token of all that is written for it. ctx ends with
+	// the lease, or after the OpenTimeout if Open has not returned by then. After an
+	// error another replica gets the tenant, and this one not for a while.
+	Open func(ctx context.Context, tenant string, lease *holder.Lease) (T, error)
+	// Close, if it is set, ends what Open began. No request is under way any
+	// more, and the tenant is given up after it returns. If the lease was lost
+	// another replica may have the tenant already.
+	Close func(T) error
+
+	// Patience is how long a request waits for a tenant that is on its way
+	// between replicas, and how long Close may hold up a tenant that is to go.
+	// Requests under way may for four fifths of it, so that those that wait
+	// meanwhile are served. 0 is DefaultPatience.
+	Patience time.Duration
+	// OpenTimeout is how long Open may take. Its context ends then, and if it doesn't
+	// return within the Patience after that, another replica gets the tenant when
+	// the lease has expired. 0 is DefaultOpenTimeout.
+	OpenTimeout time.Duration
+	// Quiet is how long the fleet has to have been the same before tenants are
+	// moved for balance, and how long one that has moved stays. 0 is
+	// DefaultQuiet.
+	Quiet time.Duration
+
+	// TTL, Margin and Clock are those of the leases: see holder.Config.
+	TTL    time.Duration
+	Margin time.Duration
+	Clock  tenure.Clock
+	// Logger hears of what goes wrong and of what moves. nil is silence.
+	Logger hclog.Logger
+}
+
+// Defaults of a [Config].
+const (
+	DefaultPatience    = 5 * time.Second
+	DefaultOpenTimeout = time.Minute
+	DefaultQuiet       = time.Minute
+)
+
+func (c Config[T]) validate() (Config[T], error) {
+	if c.Cluster == nil {
+		return c, &tenure.InvalidError{Field: "cluster", Value: "nil", Bound: "a node or a client of one"}
+	}
+	if err := validateName("name", c.Name, 64); err != nil {
+		return c, err
+	}
+	if err := validateName("replica", c.Replica, 64); err != nil && c.Open != nil {
+		return c, err
+	}
+	if len(url.QueryEscape(c.Addr+c.Version)) > 256 {
+		return c, &tenure.InvalidError{Field: "version", Value: fmt.Sprintf("%.64q", c.Version), Bound: "at most 256 bytes together with the address, as they are in a URL"}
+	}
+	c.Patience = cmp.Or(c.Patience, DefaultPatience)
+	c.OpenTimeout = cmp.Or(c.OpenTimeout, DefaultOpenTimeout)
+	c.Quiet = cmp.Or(c.Quiet, DefaultQuiet)
+	c.TTL = cmp.Or(c.TTL, holder.DefaultTTL)
+	if least := min(c.Patience, c.OpenTimeout, c.Quiet); least < 0 {
+		return c, &tenure.InvalidError{Field: "patience", Value: fmt.Sprint(least), Bound: "a positive duration, as the open timeout and quiet"}
+	}
+	if c.Close == nil {
+		c.Close = func(T) error { return nil }
+	}
+	if c.Transport == nil {
+		c.Transport = &http.Transport{
+			DialContext:         (&net.Dialer{Timeout: time.Second}).DialContext,
+			TLSHandshakeTimeout: time.Second, ForceAttemptHTTP2: true, MaxIdleConnsPerHost: 64, IdleConnTimeout: time.Minute,
+		}
+	}
+	c.Logger = logqueue.New(cmp.Or(c.Logger, hclog.NewNullLogger())) // a log that nobody reads must not hold up requests
+	return c, nil
+}
+
+// moveTime is how long a tenant may take to go over to another replica that is to have it, with its Warm.
+func (c Config[T]) moveTime() time.Duration { return c.TTL + 4*c.Patience }
+
+func validateName(field, name string, most int) error {
+	if name == "" || len(name) > most || strings.ContainsAny(name, "/?") || tenure.ValidateKey(name) != nil {
+		return &tenure.InvalidError{Field: field, Value: fmt.Sprintf("%.64q", name), Bound: fmt.Sprintf("1 to %d bytes of UTF-8 without control characters, slashes and question marks", most)}
+	}
+	return nil
+}

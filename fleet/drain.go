@@ -1,0 +1,94 @@
+package fleet
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"time"
+)
+
+// Drain hands every tenant over to the other replicas, and returns when this one
+// has none. Requests are answered all the time: here, or by passing them on.
+// Close the fleet after it, when no more requests come.
+//
+// Where no other replica can take them, the tenants are given up: they are
+// served again when one comes. While others warm up for them Drain waits, until none has
+// gone over for longer than a Warm may take: the rest are given up then. One whose Open, Close
+// or requests hang is waited for until its lease has expired, and it can be served elsewhere.
+// When ctx ends Drain returns its error, and what is left goes with Close.
+func (f *Fleet[T]) Drain(ctx context.Context) error {
+	f.leave()
+	patience := time.NewTimer(f.cfg.Patience)
+	defer patience.Stop()
+	for least, fell := math.MaxInt, time.Now(); ; {
+		f.mu.Lock()
+		left, changed := len(f.taking), f.nextChange("")
+		for _, p := range f.openTenants {
+			if !p.abandoned || time.Now().Before(p.free) { // else nothing more can be done for it here
+				left++
+			}
+		}
+		alone := !f.table.AnyTarget(f.me)
+		f.mu.Unlock()
+		if left == 0 {
+			return nil
+		}
+		if left < least {
+			least, fell = left, time.Now()
+			patience.Reset(f.cfg.Patience)
+		}
+		if alone {
+			f.giveUpAll()
+		}
+		select {
+		case <-changed:
+		case <-patience.C:
+			if !f.awaited() || time.Since(fell) >= f.cfg.moveTime()+f.cfg.Patience { // nobody plans, or nobody follows the plan, or no Warm succeeds
+				f.giveUpAll()
+			}
+			patience.Reset(f.cfg.Patience)
+		case <-f.life.Done():
+			return ErrClosed
+		case <-ctx.Done():
+			return fmt.Errorf("%d tenants are still here: %w", left, ctx.Err())
+		}
+	}
+}
+
+// leave tells the others that this replica leaves. It doesn't wait. From now on
+// it takes no tenant, also before any table says so.
+func (f *Fleet[T]) leave() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.leaves() {
+		return
+	}
+	f.startLeaving()
+	f.table.MarkLeaving(f.me)
+	f.leaveQueues()
+}
+
+// leaves reports whether the replica has begun to leave.
+func (f *Fleet[T]) leaves() bool { return f.leaving.Err() != nil }
+
+// awaited reports whether another replica is to take a tenant of this one over, and may be
+// warming up for it.
+func (f *Fleet[T]) awaited() bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for name := range f.openTenants {
+		if to, _ := f.table.Tenant(name).Proposed(); to != nil && f.table.Takes(to) {
+			return true
+		}
+	}
+	return false
+}
+
+// giveUpAll closes and releases what is here, for whoever takes it.
+func (f *Fleet[T]) giveUpAll() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, p := range f.openTenants {
+		f.giveUp(p, nil)
+	}
+}

@@ -1,0 +1,43 @@
+package fleet_test
+
+import (
+	"go/build"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// TestImportDirection checks that each layer imports only the layers below it.
+func TestImportDirection(t *testing.T) {
+	for dir, allowed := range map[string][]string{
+		"placement": {},
+		"state":     {"", "/internal/fleet/placement"},
+		"task":      {"", "/holder"},
+		"planner":   {"", "/holder", "/internal/fleet/placement", "/internal/fleet/state", "/internal/fleet/task"},
+	} {
+		for _, path := range importsOf(t, "/internal/fleet/"+dir) {
+			if own, ok := strings.CutPrefix(path, module); ok && !slices.Contains(allowed, own) {
+				t.Errorf("%s imports %s", dir, path)
+			}
+		}
+	}
+}
+
+func TestPlacementIsPure(t *testing.T) {
+	for _, path := range importsOf(t, "/internal/fleet/placement") {
+		if !slices.Contains([]string{"cmp", "slices"}, path) {
+			t.Errorf("placement imports %s", path)
+		}
+	}
+}
+
+const module = "example.com/tenure"
+
+func importsOf(t *testing.T, dir string) []string {
+	t.Helper()
+	pkg, err := build.ImportDir(".."+dir, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return pkg.Imports
+}

@@ -1,0 +1,186 @@
+package planner
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"example.com/tenure/internal/fleet/placement"
+	"example.com/tenure/internal/fleet/state"
+	"example.com/tenure/internal/fleet/task"
+)
+
+// A Tenant is an entry of the tenant list.
+type Tenant struct {
+	Name   string
+	Weight int
+}
+
+// listTime is how long a list may take, and how long a replica plans that can't read it.
+const listTime = time.Minute
+
+// blind reports whether the list could not be read for so long that another replica should
+// try: this one is the last in the queue then.
+func (p *Planner) blind() bool { return !p.unread.IsZero() && time.Since(p.unread) >= listTime }
+
+// listTenants reads the list of tenants when that is due, and has the table agree
+// with it. It is false if it has to wait until the members are the same for a
+// while, so that the first replica of a new fleet doesn't get all.
+func (p *Planner) listTenants(ctx context.Context) bool {
+	if p.List == nil || p.reading == nil && time.Now().Before(p.nextList) {
+		return true
+	}
+	p.Mu.Lock()
+	quiet := p.settled(p.Table, time.Now())
+	p.Mu.Unlock()
+	if !quiet {
+		return false
+	}
+	list := p.readList(ctx)
+	if list == nil {
+		if p.unread.IsZero() {
+			p.unread = time.Now()
+		}
+		p.nextList = time.Now().Add(min(p.Every, planEvery))
+		return true
+	}
+	p.unread = time.Time{}
+	p.nextList = time.Now().Add(p.Every)
+	if !p.takeIn(ctx, list) {
+		p.nextList = time.Now().Add(min(p.Every, planEvery))
+	}
+	return true
+}
+
+// A reading is a call for the list.
+type reading struct {
+	began time.Time
+	over  chan struct{} // closed when it has returned
+	list  []Tenant      // nil if there is none to go by
+}
+
+// readList returns nil if there is no list to go by, or none yet: a plan waits for it only so long.
+func (p *Planner) readList(ctx context.Context) []Tenant {
+	r := p.reading
+	if r == nil {
+		r = &reading{began: time.Now(), over: make(chan struct{})}
+		p.reading = r
+		p.Work.Go(func() {
+			defer close(r.over)
+			r.list = p.callList(ctx)
+		})
+		select {
+		case <-r.over:
+		case <-time.After(min(planEvery, p.Work.Patience/2)): // who leaves gives up where nothing moves for a Patience
+		case <-ctx.Done(): // the next planner need not wait for this list
+		}
+	}
+	select {
+	case <-r.over:
+		p.reading = nil
+	default:
+		return nil
+	}
+	if r.began.Before(p.began) { // it is of when this replica planned before
+		return nil
+	}
+	return r.list
+}
+
+func (p *Planner) callList(ctx context.Context) []Tenant {
+	ctx, cancel := context.WithTimeout(ctx, listTime)
+	defer cancel()
+	var list []Tenant
+	var err error
+	returned, hangs := p.Work.Attend(ctx, func() {
+		list, err = task.Guard("the list of tenants", func() ([]Tenant, error) { return p.List(ctx) })
+	})
+	if hangs {
+		p.Logger.Error("the function that lists the tenants has not returned, though its context has ended: no list is read until it does")
+		<-returned
+	}
+	if err == nil && !slices.ContainsFunc(list, func(t Tenant) bool { return state.IsTenant(t.Name) }) {
+		err = fmt.Errorf("the list has %d names, and none that a tenant can have: that is taken for a mistake", len(list))
+	}
+	if err != nil {
+		p.Logger.Warn("the tenants can't be listed", "error", err)
+		return nil
+	}
+	return list
+}
+
+// reweigh has all tenants count their means if those of a replica's are off by more than noise. That of
+// many tenants partly cancels out: the squares add up.
+func (p *Planner) reweigh() {
+	off, squares := make(map[*state.Peer]float64), make(map[*state.Peer]float64)
+	p.Mu.Lock()
+	defer p.Mu.Unlock()
+	for t := range p.Table.All() {
+		if weight := p.weights[t.Name]; weight != 0 {
+			most := float64(placement.Noise(weight))
+			off[t.Owner] += float64(p.means[t.Name] - weight)
+			squares[t.Owner] += most * most
+		}
+	}
+	for r := range off {
+		if off[r]*off[r] > squares[r] {
+			p.weights = p.means
+		}
+	}
+}
+
+// takeIn has the table agree with a list. It is false if that has to be done again soon.
+func (p *Planner) takeIn(ctx context.Context, list []Tenant) bool {
+	before, means := p.weights, p.means
+	p.weights, p.means = make(map[string]int64, len(list)), make(map[string]int64, len(list))
+	for _, t := range list {
+		if !state.IsTenant(t.Name) {
+			p.Logger.Warn("a name in the list can't be a tenant's", "name", fmt.Sprintf("%.64q", t.Name), "bytes", len(t.Name))
+			continue
+		}
+		mean := placement.Smooth(means[t.Name], placement.Scale(t.Weight))
+		p.means[t.Name], p.weights[t.Name] = mean, cmp.Or(before[t.Name], mean)
+	}
+	p.reweigh()
+	return p.syncTenants(ctx, before)
+}
+
+// syncTenants puts new tenants into the table, for the next plan to give away, and
+// retires those that two lists in a row lack; before are the weights of the list before. It is
+// false if one that is back is retired still.
+func (p *Planner) syncTenants(ctx context.Context, before map[string]int64) bool {
+	var retired, back []string
+	missing := make(map[string]int64)
+	p.Mu.Lock()
+	for name := range p.weights {
+		if p.Table.Tenant(name).Retired {
+			back = append(back, p.keys.Retired(name))
+		}
+	}
+	for t := range p.Table.All() {
+		name := t.Name
+		if p.weights[name] != 0 || t.Retired || t.Epoch == 0 {
+			continue
+		}
+		if p.missing[name] != 0 {
+			retired = append(retired, p.keys.Retired(name))
+		}
+		missing[name] = max(before[name], p.missing[name], placement.One) // nothing moves before it is retired
+	}
+	p.Mu.Unlock()
+	p.missing = missing
+	ctx, cancel := context.WithTimeout(ctx, p.Work.TTL) // another one may plan after that
+	defer cancel()
+	if err := state.Mark(ctx, p.Store, string(p.keys), retired...); err != nil {
+		p.Logger.Warn("tenants could not be retired", "error", err)
+	}
+	if len(back) > 0 {
+		if err := state.Unmark(ctx, p.Store, string(p.keys), back...); err != nil {
+			p.Logger.Warn("a tenant that is back could not be taken out of retirement", "error", err)
+			return false
+		}
+	}
+	return true
+}

@@ -1,0 +1,118 @@
+package planner
+
+import (
+	"slices"
+	"time"
+
+	"example.com/tenure/internal/fleet/placement"
+	"example.com/tenure/internal/fleet/state"
+)
+
+// A situation is the input of a plan, and what the planner noticed while building it.
+type situation struct {
+	placement.Situation
+	peers   []*state.Peer   // by replica number
+	tenants []*state.Tenant // by tenant number
+
+	waits bool     // free tenants wait for the membership to settle
+	calm  bool     // no rollout is under way
+	unhad []string // listed tenants that never had an owner
+	sick  []string // replicas that cannot open what others can
+}
+
+// record keeps what a situation revealed. The caller holds the lock.
+func (p *Planner) record(s situation, now time.Time) {
+	p.waits, p.unhad = s.waits, s.unhad
+	if s.calm {
+		p.calm = now
+	}
+	for _, replica := range s.sick {
+		p.Table.Crashed(replica, now) // otherwise it gets tenants again when its bars expire
+	}
+}
+
+// situation returns what a plan depends on, and what its numbers stand for. It
+// is called with the lock held.
+func (p *Planner) situation(now time.Time) (s situation) {
+	peers := p.Table.Running()
+	s.peers = peers
+	s.Tenants, s.tenants = make([]placement.Tenant, 0, p.Table.Len()), make([]*state.Tenant, 0, p.Table.Len())
+	numbers := make(map[*state.Peer]int, len(peers))
+	versions := make(map[string]bool)
+	for i, r := range peers {
+		numbers[r] = i
+		versions[r.Version] = true
+		s.Replicas = append(s.Replicas, placement.Replica{Target: p.Table.Trusts(r, now, p.Quiet), Vacate: p.Table.Vacates(r)})
+	}
+	if !slices.ContainsFunc(s.Replicas, func(r placement.Replica) bool { return r.Target }) {
+		for i, r := range peers { // better one that may crash than none
+			s.Replicas[i].Target = p.Table.Takes(r)
+		}
+	}
+	failures := make([]int, len(peers)) // to open what others have open
+	has := make([]bool, len(peers))     // or is to get a tenant
+	settled := p.settled(p.Table, now)
+	for t := range p.Table.All() {
+		c := placement.Tenant{Weight: max(p.weights[t.Name], p.missing[t.Name], placement.One), At: -1}
+		candidate, given := numbers[t.Candidate]
+		switch {
+		case t.Retired:
+			continue
+		case t.Served():
+			c.At, c.Stays = numbers[t.Owner], now.Sub(t.Since) < 2*p.Quiet
+		case !t.Free() || t.Epoch == 0 && p.weights[t.Name] == 0:
+			continue
+		case given && now.Sub(t.Shared) < state.TakeTime:
+			c.At, c.Moving = candidate, true
+		case !settled:
+			s.waits = true
+			continue
+		}
+		if m, ok := p.proposed[t.Name]; ok && p.Table.Peer(m.to).Runs() {
+			c.At, c.Moving = numbers[p.Table.Peer(m.to)], true
+		} else if t.Taker.Runs() {
+			c.At, c.Moving = numbers[t.Taker], true
+		}
+		if c.At >= 0 {
+			has[c.At] = true
+		}
+		c.Tried = len(t.Barred) > 0 && now.Sub(t.Since) < 2*p.Quiet
+		for _, b := range t.Barred {
+			if number, ok := numbers[b]; ok {
+				c.Barred = append(c.Barred, number)
+				if len(t.Barred) > 1 {
+					continue // it is the tenant's fault, and who has it may only be trying to open it
+				}
+				if failures[number]++; failures[number] == sick {
+					s.Replicas[number].Target = false
+				}
+			}
+		}
+		if t.Epoch == 0 {
+			s.unhad = append(s.unhad, t.Name)
+		}
+		s.tenants = append(s.tenants, t)
+		s.Tenants = append(s.Tenants, c)
+	}
+	able := false // else what is missing is missing everywhere
+	for i, r := range s.Replicas {
+		if failures[i] > 0 && !has[i] { // where there are few tenants it gets no more to fail with
+			failures[i] = sick
+		}
+		able = able || r.Target && failures[i] < sick
+	}
+	for i, r := range peers {
+		if able && failures[i] >= sick && p.Table.Trusts(r, now, p.Quiet) {
+			s.sick = append(s.sick, r.Replica)
+			s.Replicas[i].Target = false
+		}
+	}
+	s.calm = now.Sub(p.Table.MembersChanged) >= p.Quiet && len(versions) == 1
+	weighed := len(p.weights) > 0 || p.List == nil // else this planner has read no list yet
+	if weighed && (s.calm || now.Sub(p.calm) >= longestUnrest) {
+		if s.Balance = placement.BalanceBig; p.evening {
+			s.Balance = placement.BalanceAll
+		}
+	}
+	return s
+}

@@ -1,0 +1,47 @@
+package state
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+
+	"example.com/tenure"
+)
+
+// Mark acquires keys that count for as long as they are held, expired or not.
+func Mark(ctx context.Context, c tenure.Store, fleet string, keys ...string) error {
+	req := tenure.AcquireRequest{Owner: fleet, Asks: make([]tenure.Ask, len(keys))}
+	for i, key := range keys {
+		req.Asks[i] = tenure.Ask{Key: key, RequestID: rand.Text(), TTL: tenure.MinTTL}
+	}
+	for _, r := range c.Acquire(ctx, req) {
+		var held *tenure.HeldError
+		if r.Err != nil && !(errors.As(r.Err, &held) && held.Record.Held) { // else it is there
+			return r.Err
+		}
+	}
+	return nil
+}
+
+// Unmark takes marks away, each over as a one-off key first: that leaves no record, and unlike a
+// forget it declares no data dead whose key was not acquired since the cluster was bootstrapped.
+func Unmark(ctx context.Context, c tenure.Store, fleet string, keys ...string) error {
+	req := tenure.AcquireRequest{Owner: fleet, Asks: make([]tenure.Ask, len(keys))}
+	for i, key := range keys { // a mark that was just made has not expired yet
+		req.Asks[i] = tenure.Ask{Key: key, RequestID: rand.Text(), TTL: tenure.MinTTL, Wait: 10 * tenure.MinTTL, OneOff: true}
+	}
+	marks := make([]tenure.Ending, len(keys))
+	for i, r := range c.Acquire(ctx, req) {
+		if r.Err != nil {
+			return fmt.Errorf("%s: %w", keys[i], r.Err)
+		}
+		marks[i] = tenure.Ending{Key: keys[i], Epoch: r.Grant.Record.Epoch}
+	}
+	for i, r := range c.Release(ctx, tenure.ReleaseRequest{Owner: fleet, Endings: marks}) {
+		if r.Err != nil && !errors.Is(r.Err, tenure.ErrLost) { // it has gone by itself
+			return fmt.Errorf("%s: %w", keys[i], r.Err)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,214 @@
+package state
+
+import (
+	"cmp"
+	"context"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"example.com/tenure"
+	"example.com/tenure/internal/fleet/placement"
+)
+
+// A Member is a running replica of a fleet.
+type Member struct {
+	Replica string
+	Addr    string
+	Version string
+	Leaving bool // its tenants are being handed over
+}
+
+// A Peer is an owner as a table knows it: one incarnation of a replica. It may
+// be none that runs any more.
+type Peer struct {
+	Owner string
+	Member
+	keys     map[string]tenure.EventKind // those that say it runs, and what was last heard of each; empty if it runs no more
+	overdue  bool                        // it has missed the renewals of all of them: it may be dead
+	expired  bool                        // it is, or so long cut off that others may have its tenants
+	since    time.Time                   // when it was first seen
+	Tenants  []*Tenant                   // that it holds
+	gone     context.Context             // ends when others may have its tenants, unless it has handed them over
+	markGone context.CancelFunc
+}
+
+// Runs reports whether the peer is there, as far as is known.
+func (p *Peer) Runs() bool { return p != nil && len(p.keys) > 0 && !p.overdue }
+
+func (p *Peer) markBack() { p.gone, p.markGone = context.WithCancel(context.Background()) }
+
+// holds notes that the peer has a tenant from now on, and holdsNoMore that it hasn't.
+func (p *Peer) holds(t *Tenant) {
+	t.Owner, t.place = p, len(p.Tenants)
+	p.Tenants = append(p.Tenants, t)
+}
+
+func (p *Peer) holdsNoMore(t *Tenant) {
+	end := len(p.Tenants) - 1
+	last := p.Tenants[end]
+	p.Tenants[t.place], last.place = last, t.place
+	p.Tenants[end] = nil
+	t.Owner, p.Tenants = nil, p.Tenants[:end]
+}
+
+// Gone returns a context that is cancelled when other replicas may take the
+// peer's tenants. The peer must be running.
+func (p *Peer) Gone() context.Context {
+	if p.gone.Err() != nil { // it returned between two listings
+		p.markBack()
+	}
+	return p.gone
+}
+
+// MarkLeaving records that a replica drains, before its member key says so.
+func (t *Table) MarkLeaving(owner string) { t.Peer(owner).Leaving = true }
+
+// Peer returns what is known of an owner, which may be nothing yet.
+func (t *Table) Peer(owner string) *Peer {
+	if t.latest != nil && t.latest.Owner == owner {
+		return t.latest
+	}
+	p := t.peers[owner]
+	if p == nil {
+		replica, _, _ := strings.Cut(owner, "/")
+		p = &Peer{Owner: owner, Member: Member{Replica: replica}, keys: make(map[string]tenure.EventKind)}
+		p.markBack()
+		t.peers[owner] = p
+	}
+	t.latest = p
+	return p
+}
+
+// putMember takes in what a replica says of itself. While it changes that, it
+// holds two keys for a moment.
+func (t *Table) putMember(rest string, r tenure.Record, now time.Time) {
+	owner, query, _ := strings.Cut(rest, "?")
+	said, err := url.ParseQuery(query)
+	if err != nil || owner != r.Owner {
+		return // none of ours
+	}
+	p := t.Peer(owner)
+	ran := p.Runs()
+	t.announced, t.given = now, now
+	if r.Held {
+		m := Member{Replica: p.Replica, Addr: said.Get("addr"), Version: said.Get("version"), Leaving: said.Has("leaving")}
+		p.keys[r.Key] = tenure.EventRenewed // else the watch says so again
+		m.Leaving = m.Leaving || p.Leaving
+		p.Member = m
+	} else {
+		delete(p.keys, r.Key)
+	}
+	t.memberChanged(p, ran, now)
+}
+
+func (t *Table) isMember(key string) bool { return strings.HasPrefix(key, t.Members()) }
+
+// NoteExpiry takes in what a node says of a member's key that did not change.
+func (t *Table) NoteExpiry(e tenure.Event, now time.Time) {
+	owner, _, _ := strings.Cut(strings.TrimPrefix(e.Record.Key, t.Members()), "?")
+	p := t.Peer(owner)
+	ran := p.Runs()
+	if _, stands := p.keys[e.Record.Key]; stands {
+		p.keys[e.Record.Key] = e.Kind
+	}
+	t.memberChanged(p, ran, now)
+}
+
+// memberChanged notes that a member has changed, and finds out which tenants have lost
+// their owner or got it back.
+func (t *Table) memberChanged(p *Peer, ran bool, now time.Time) {
+	t.MembersChanged = now
+	if len(p.keys) > 0 {
+		p.overdue, p.expired = true, true
+	}
+	for _, heard := range p.keys {
+		p.overdue = p.overdue && heard != tenure.EventRenewed
+		p.expired = p.expired && heard == tenure.EventExpired
+	}
+	runs := p.Runs()
+	if p.expired || len(p.keys) == 0 && !p.Leaving { // who has left has given its answers, which may be on their way
+		if p.gone.Err() == nil && !p.Leaving && !p.since.IsZero() {
+			t.Crashed(p.Replica, now)
+		}
+		p.markGone()
+	} else if p.gone.Err() != nil { // it was only cut off
+		p.markBack()
+	}
+	if runs == ran {
+		return
+	}
+	if runs && p.since.IsZero() {
+		p.since = now
+	}
+	for _, n := range p.Tenants {
+		t.updateOrphan(n, now)
+	}
+}
+
+// Running returns the members that run, in the order of their owners.
+func (t *Table) Running() []*Peer {
+	var list []*Peer
+	for _, p := range t.peers {
+		if p.Runs() {
+			list = append(list, p)
+		}
+	}
+	slices.SortFunc(list, func(a, b *Peer) int { return cmp.Compare(a.Owner, b.Owner) })
+	return list
+}
+
+// Takes reports whether a replica may be given tenants.
+func (t *Table) Takes(p *Peer) bool {
+	_, cordoned := t.cordons[p.Replica]
+	return p.Runs() && !p.Leaving && !cordoned
+}
+
+// Vacates says why a replica's tenants have to go elsewhere, "" if they may stay.
+func (t *Table) Vacates(p *Peer) placement.Reason {
+	_, cordoned := t.cordons[p.Replica]
+	switch {
+	case p.Leaving:
+		return placement.Leaving
+	case cordoned:
+		return placement.Cordoned
+	}
+	return ""
+}
+
+// crashes are how often a replica has gone without a word, and when last.
+type crashes struct {
+	count int
+	last  time.Time
+}
+
+// forgiven is how long after its last crash a replica's crashes are forgotten.
+const forgiven = time.Hour
+
+// Crashed notes that a replica has gone without a word.
+func (t *Table) Crashed(replica string, now time.Time) {
+	c := t.crashes[replica]
+	if now.Sub(c.last) > forgiven {
+		c.count = 0
+	}
+	t.crashes[replica] = crashes{count: c.count + 1, last: now}
+}
+
+// Trusts reports whether a replica may be given tenants that somebody serves: not
+// soon after it has crashed, and each time it has to wait twice as long.
+func (t *Table) Trusts(p *Peer, now time.Time, pause time.Duration) bool {
+	c := t.crashes[p.Replica]
+	return t.Takes(p) && (c.count == 0 || now.Sub(c.last) >= min(pause<<min(c.count-1, 10), forgiven/2))
+}
+
+// AnyTarget reports whether a replica other than owner and the barred ones
+// accepts tenants.
+func (t *Table) AnyTarget(owner string, barred ...*Peer) bool {
+	for _, p := range t.peers {
+		if p.Owner != owner && t.Takes(p) && !slices.Contains(barred, p) {
+			return true
+		}
+	}
+	return false
+}

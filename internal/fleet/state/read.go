@@ -1,0 +1,74 @@
+package state
+
+import (
+	"context"
+	"strings"
+	"time"
+
+	"example.com/tenure"
+)
+
+// A Lister lists the records of a lease cluster.
+type Lister interface {
+	List(ctx context.Context, l tenure.Listing) (tenure.Page, error)
+}
+
+// Each calls visit for every record whose key starts with prefix.
+func Each(ctx context.Context, c Lister, prefix string, visit func(tenure.View)) error {
+	for cursor, more := "", true; more; more = cursor != "" {
+		page, err := c.List(ctx, tenure.Listing{Prefix: prefix, Limit: tenure.MaxListing, Cursor: cursor})
+		if err != nil {
+			return err
+		}
+		for _, v := range page.Views {
+			visit(v)
+		}
+		cursor = page.Cursor
+	}
+	return nil
+}
+
+// ReadStatus returns the status of a fleet without joining it.
+func ReadStatus(ctx context.Context, c Lister, name string) (Status, error) {
+	t := NewTable(name)
+	err := Each(ctx, c, name+"/", func(v tenure.View) {
+		t.List(v, time.Time{})
+		if v.Expired && t.isMember(v.Record.Key) {
+			t.NoteExpiry(tenure.Event{Kind: tenure.EventExpired, Record: v.Record}, time.Time{})
+		}
+	})
+	if err != nil {
+		return Status{}, err
+	}
+	return t.Status(), nil
+}
+
+// Fleets returns the names of all fleets, including stopped ones that left
+// records. With an error it returns the names found so far.
+func Fleets(ctx context.Context, c Lister) (names []string, err error) {
+	found := make(map[string]bool)
+	for cursor, more := "", true; more; more = cursor != "" {
+		page, err := c.List(ctx, tenure.Listing{Limit: tenure.MaxListing, Cursor: cursor})
+		if err != nil {
+			return names, err
+		}
+		for _, v := range page.Views {
+			name, rest, _ := strings.Cut(v.Record.Key, "/")
+			if !found[name] && name != "" && identifiesFleet(rest) {
+				found[name] = true
+				names = append(names, name)
+			}
+		}
+		cursor = page.Cursor
+		if name, _, nested := strings.Cut(cursor, "/"); nested && found[name] {
+			cursor = name + "0" // '0' follows '/', so this skips the fleet's other keys
+		}
+	}
+	return names, nil
+}
+
+// identifiesFleet reports whether a key, without its first segment, belongs to a fleet.
+func identifiesFleet(key string) bool {
+	return strings.HasPrefix(key, "t/") || strings.HasPrefix(key, "cordon/") || key == "on-demand" ||
+		strings.HasPrefix(key, "m/") && strings.Contains(key, "?addr=")
+}

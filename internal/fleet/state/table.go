@@ -1,0 +1,229 @@
+package state
+
+import (
+	"iter"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"example.com/tenure"
+	"example.com/tenure/internal/fleet/placement"
+)
+
+// A Table is a fleet as its keys say, by the watch. It is not safe for
+// concurrent use.
+type Table struct {
+	Keys
+	peers          map[string]*Peer // by owner
+	latest         *Peer            // that was asked for: most changes that come together are of one
+	tenants        register
+	cordons        map[string]uint64 // epoch by replica
+	retirees       map[string]uint64 // epoch by tenant
+	planner        *Peer
+	orphans        map[*Tenant]struct{} // that nobody who runs holds, and are not retired
+	MembersChanged time.Time            // when a member came, went or changed last, or missed renewals
+	announced      time.Time            // when one last said that it runs, or that it doesn't
+	given          time.Time            // when a tenant that was free last went to somebody
+	crashes        map[string]crashes   // by replica
+}
+
+// NewTable returns the empty table of the named fleet.
+func NewTable(name string) *Table {
+	return &Table{
+		Keys: Keys(name), peers: make(map[string]*Peer), cordons: make(map[string]uint64),
+		retirees: make(map[string]uint64), orphans: make(map[*Tenant]struct{}), crashes: make(map[string]crashes),
+	}
+}
+
+// Replace makes the table equal to a freshly listed one, keeping what no record
+// states. Peers and tenants obtained earlier are no longer updated.
+func (t *Table) Replace(listed *Table) {
+	listed.follow(t)
+	*t = *listed
+}
+
+// follow takes over from an older table what no record says.
+func (t *Table) follow(old *Table) {
+	t.MembersChanged, t.crashes = old.MembersChanged, old.crashes
+	if !old.announced.IsZero() { // else those who were there first may have come just now
+		t.announced, t.given = old.announced, old.given
+	} else if t.servesAny() {
+		// This fleet runs, and its planner has seen who had the tenants that nobody serves now:
+		// they aren't left to it.
+		for n := range t.orphans {
+			if n.last.since.IsZero() {
+				n.last.since = t.announced
+			}
+		}
+	}
+	for owner, before := range old.peers {
+		p := t.peers[owner]
+		if p == nil || len(p.keys) == 0 {
+			before.markGone() // it went while nobody looked
+		}
+		if p == nil {
+			continue
+		}
+		if !before.since.IsZero() {
+			p.since = before.since
+		}
+		if len(p.keys) == 0 || before.gone.Err() == nil { // else it is back
+			p.gone, p.markGone = before.gone, before.markGone
+		}
+	}
+	for n := range t.tenants.all() {
+		if before := old.tenants.get(n.Name); before != nil && before.Epoch == n.Epoch {
+			n.Since = before.Since
+			if before.unrest != &calm {
+				u := n.disturb()
+				if u.Over = before.Over; !before.Served() {
+					u.Lost = before.Lost
+				}
+			}
+		}
+	}
+	for n := range old.tenants.all() {
+		if n.Epoch == 0 {
+			t.Tenant(n.Name) // the planner has listed it
+		}
+	}
+}
+
+func (t *Table) servesAny() bool {
+	for n := range t.tenants.all() {
+		if n.Served() {
+			return true
+		}
+	}
+	return false
+}
+
+// Tenant returns what is known of a tenant; it is there from then on.
+func (t *Table) Tenant(name string) *Tenant { return t.tenants.add(name) }
+
+// Lookup returns a tenant, or nil if the table has no entry for it.
+func (t *Table) Lookup(name string) *Tenant { return t.tenants.get(name) }
+
+// All iterates over the table's tenants.
+func (t *Table) All() iter.Seq[*Tenant] { return t.tenants.all() }
+
+// Len returns the number of tenant entries.
+func (t *Table) Len() int { return t.tenants.n }
+
+// List takes in a record as a node lists it, which may have seen for how long nobody has
+// had a tenant.
+func (t *Table) List(v tenure.View, now time.Time) {
+	n := t.Put(v.Record, now)
+	if n == nil || v.FreeFor == 0 || len(n.Barred) > 0 && !n.Lost.IsZero() {
+		return // who could not open it has not served it: what is known of before counts
+	}
+	if _, lost := t.orphans[n]; lost {
+		n.disturb().Lost = time.Now().Add(-v.FreeFor)
+	}
+}
+
+// Put takes in a record as it stands. It returns the tenant that it is about,
+// if it is about one.
+func (t *Table) Put(r tenure.Record, now time.Time) *Tenant {
+	kind, rest, _ := strings.Cut(r.Key[len(t.Keys)+1:], "/")
+	switch kind {
+	case "t":
+		return t.putTenant(rest, r, now)
+	case "m":
+		t.putMember(rest, r, now)
+	case "planner":
+		t.planner = nil
+		if r.Held {
+			t.planner = t.Peer(r.Owner)
+		}
+	case "cordon":
+		note(t.cordons, rest, r)
+		t.MembersChanged = now
+	case "retired":
+		note(t.retirees, rest, r)
+		n := t.Tenant(rest)
+		n.disturb().Retired = r.Held
+		t.updateOrphan(n, now)
+		return n
+	case "move":
+		n := t.Tenant(rest)
+		u := n.disturb()
+		if r.Held {
+			u.Taker, u.Ticket = t.Peer(r.Owner), r.Epoch
+		} else if r.Epoch >= u.Ticket {
+			u.Taker = nil
+		}
+		return n
+	case "plan":
+		return t.putPlan(rest, r)
+	case "unserved":
+		since, name, _ := strings.Cut(rest, "/")
+		if second, err := strconv.ParseInt(since, 10, 64); err == nil {
+			u := t.Tenant(name).disturb()
+			if u.lister = nil; r.Held {
+				u.Lost, u.lister = time.Unix(second, 0), t.Peer(r.Owner)
+			}
+		}
+	case "bar":
+		owner, name := cutOwner(rest)
+		n, by := t.Tenant(name), t.Peer(owner)
+		u := n.disturb()
+		u.Barred = slices.DeleteFunc(u.Barred, func(p *Peer) bool { return p == by })
+		if r.Held {
+			u.Barred = append(u.Barred, by)
+		}
+		t.updateOrphan(n, now)
+		return n
+	}
+	return nil
+}
+
+func note(marks map[string]uint64, name string, r tenure.Record) {
+	if delete(marks, name); r.Held {
+		marks[name] = r.Epoch
+	}
+}
+
+func (t *Table) putTenant(name string, r tenure.Record, now time.Time) *Tenant {
+	n := t.Tenant(name)
+	if r.Epoch < n.Epoch {
+		return n // of before the listing
+	}
+	handed := r.Held && n.Served()
+	if n.Owner != nil {
+		n.Owner.holdsNoMore(n)
+	}
+	if n.Free() && t.awaitsPlanner(now) {
+		t.given = now
+	}
+	if n.unrest != &calm {
+		if n.Candidate = nil; n.Epoch > 0 { // else it is listed, after its plans
+			n.plans = nil // they were made for who had it
+		}
+		if n.Epoch == 0 || handed {
+			n.Lost = time.Time{} // it is lost when that one can't open it
+		}
+	}
+	n.Epoch, n.last, n.Since = r.Epoch, t.Peer(r.Owner), now
+	if r.Held {
+		n.last.holds(n)
+	}
+	t.updateOrphan(n, now)
+	return n
+}
+
+func (t *Table) putPlan(rest string, r tenure.Record) *Tenant {
+	owner, rest := cutOwner(rest)
+	why, name, ok := strings.Cut(rest, "/")
+	if !ok {
+		return nil
+	}
+	n := t.Tenant(name)
+	u := n.disturb()
+	u.plans = slices.DeleteFunc(u.plans, func(p plannedMove) bool { return p.key == r.Key })
+	if r.Held {
+		u.plans = append(u.plans, plannedMove{key: r.Key, by: t.Peer(r.Owner), to: t.Peer(owner), why: placement.Reason(why)})
+	}
+	return n
+}

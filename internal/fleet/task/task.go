@@ -1,0 +1,92 @@
+// Package task runs the background work of a fleet replica and contains
+// service callbacks that panic or hang.
+package task
+
+import (
+	"context"
+	"fmt"
+	"runtime/debug"
+	"sync"
+	"time"
+
+	"example.com/tenure/holder"
+)
+
+// Retry is the pause after the lease cluster did not respond.
+const Retry = 200 * time.Millisecond
+
+// Sign holds the options of every fleet key except tenant keys. Such a key
+// states a fact while it is held and leaves no record.
+const Sign = holder.OneOff | holder.Presence
+
+// A Group tracks the goroutines of one replica.
+type Group struct {
+	sync.WaitGroup
+	Life     context.Context // cancelled when the replica closes
+	TTL      time.Duration
+	Patience time.Duration
+}
+
+// Finishing returns a context for what is asked of the cluster even once Close has begun. It ends
+// after a TTL, and from Close on after the Patience: what could not be released until then expires.
+func (g *Group) Finishing() (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithTimeout(context.Background(), g.TTL)
+	forget := context.AfterFunc(g.Life, func() {
+		Sleep(ctx, g.Patience)
+		cancel()
+	})
+	return ctx, func() { forget(); cancel() }
+}
+
+// Attend calls a function of the service, and waits for it until the Patience has passed
+// since ctx ended. If it hangs then, it is left alone: returned tells when it is over.
+func (g *Group) Attend(ctx context.Context, call func()) (returned <-chan struct{}, hangs bool) {
+	done := make(chan struct{})
+	g.Go(func() {
+		defer close(done)
+		call()
+	})
+	select {
+	case <-done:
+		return done, false
+	case <-ctx.Done():
+	}
+	select {
+	case <-done:
+		return done, false
+	case <-time.After(g.Patience):
+		return done, true
+	}
+}
+
+// Guard calls a function of the service for one tenant. One that panics would end
+// this replica, and then each that gets the tenant after it.
+func Guard[R any](name string, call func() (R, error)) (result R, err error) {
+	defer func() {
+		if p := recover(); p != nil {
+			err = fmt.Errorf("%s panicked: %v\n%s", name, p, debug.Stack())
+		}
+	}()
+	return call()
+}
+
+// ReleaseAll ends keys that only say something.
+func (g *Group) ReleaseAll(leases []*holder.Lease) {
+	ctx, cancel := g.Finishing()
+	defer cancel()
+	var all sync.WaitGroup
+	for _, l := range leases {
+		all.Go(func() { _ = l.Release(ctx) }) // else it expires
+	}
+	all.Wait()
+}
+
+// Sleep waits for d or until ctx ends.
+func Sleep(ctx context.Context, d time.Duration) {
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-timer.C:
+	case <-ctx.Done():
+	}
+}
