@@ -65,6 +65,12 @@ type Config[T any] struct {
 	// more, and the tenant is given up after it returns. If the lease was lost
 	// another replica may have the tenant already.
 	Close func(T) error
+	// Erase, if set, deletes a tenant's data for [Fleet.Delete] in an [OnDemand]
+	// fleet. The tenant is closed, and the lease has a new epoch. Erase must seal
+	// all lower epochs and mark the data empty in one atomic step. It may then
+	// remove data of lower epochs only, and must never remove the seal. It must
+	// succeed for a tenant without data. ctx is cancelled as for Open.
+	Erase func(ctx context.Context, tenant string, lease *holder.Lease) error
 
 	// Patience is how long a request waits for a tenant that is on its way
 	// between replicas, and how long Close may hold up a tenant that is to go.

@@ -12,7 +12,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"example.com/tenure"
@@ -279,7 +278,7 @@ func (d *disorder) strike(r *replica) *replica {
 // all tenants are served soon, in the end evenly, and nothing is left behind.
 func TestDisorder(t *testing.T) {
 	seed := rand.Uint64() // put one here to see nearly the same again
-	synctest.Test(t, func(t *testing.T) {
+	virtual(t, func(t *testing.T) {
 		w := newWorld(t, 30)
 		w.hangs = true
 		calm, settle := context.WithCancel(context.Background())

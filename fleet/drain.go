@@ -18,6 +18,7 @@ import (
 // When ctx ends Drain returns its error, and what is left goes with Close.
 func (f *Fleet[T]) Drain(ctx context.Context) error {
 	f.leave()
+	defer f.markDrained()
 	patience := time.NewTimer(f.cfg.Patience)
 	defer patience.Stop()
 	for least, fell := math.MaxInt, time.Now(); ; {
@@ -63,7 +64,9 @@ func (f *Fleet[T]) leave() {
 	if f.leaves() {
 		return
 	}
+	f.leftAt = time.Now()
 	f.startLeaving()
+	signal(f.reannounce)
 	f.table.MarkLeaving(f.me)
 	f.leaveQueues()
 }

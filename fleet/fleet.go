@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/url"
 	"sync"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 	"example.com/tenure/holder"
 	"example.com/tenure/internal/fleet/planner"
 	"example.com/tenure/internal/fleet/state"
+	"example.com/tenure/internal/fleet/stats"
 	"example.com/tenure/internal/fleet/task"
 	"example.com/tenure/internal/logqueue"
 )
@@ -27,6 +29,10 @@ type Fleet[T any] struct {
 	end          context.CancelCauseFunc
 	leaving      context.Context // cancelled when the replica begins to leave
 	startLeaving context.CancelFunc
+	drained      context.Context // cancelled when Drain returns, or at Close
+	markDrained  context.CancelFunc
+	metrics      stats.Fleet
+	reannounce   chan struct{} // holds a token if attrs have changed
 	work         *task.Group
 	planner      *planner.Planner
 	woken        chan struct{} // holds a token if there may be tenants to take
@@ -34,9 +40,11 @@ type Fleet[T any] struct {
 
 	mu          sync.Mutex
 	table       *state.Table
+	attrs       url.Values    // extra parameters of the member key
+	leftAt      time.Time     // when the replica began to leave
 	watching    tenure.Watch  // that the table is kept by; nil while it is made anew
 	ready       chan struct{} // closed once the table is there
-	openTenants map[string]*openTenant[T]
+	openTenants map[string]*tenancy[T]
 	taking      map[string]*taking
 	warming     map[string]bool          // tenants whose Warm has not returned, whatever became of their taking
 	granted     []tenure.Tenure          // that were acquired for this replica, to be adopted
@@ -57,7 +65,8 @@ func Join[T any](ctx context.Context, cfg Config[T]) (*Fleet[T], error) {
 	}
 	f := &Fleet[T]{
 		cfg: cfg, keys: state.Keys(cfg.Name), woken: make(chan struct{}, 1), opening: make(chan struct{}, mostOpening),
-		table: state.NewTable(cfg.Name), ready: make(chan struct{}), openTenants: make(map[string]*openTenant[T]), taking: make(map[string]*taking), warming: make(map[string]bool),
+		table: state.NewTable(cfg.Name), ready: make(chan struct{}), openTenants: make(map[string]*tenancy[T]), taking: make(map[string]*taking), warming: make(map[string]bool),
+		attrs: make(url.Values), reannounce: make(chan struct{}, 1),
 		failures: make(map[string]int), changes: make(map[string]chan struct{}),
 	}
 	if cfg.Open != nil {
@@ -71,6 +80,7 @@ func Join[T any](ctx context.Context, cfg Config[T]) (*Fleet[T], error) {
 	}
 	f.life, f.end = context.WithCancelCause(context.Background())
 	f.leaving, f.startLeaving = context.WithCancel(f.life)
+	f.drained, f.markDrained = context.WithCancel(f.life)
 	f.work = &task.Group{Life: f.life, TTL: cfg.TTL, Patience: cfg.Patience}
 	f.planner = planner.New(planner.Config{
 		Store: cfg.Cluster, Holder: f.holder, Table: f.table, Mu: &f.mu, Work: f.work, Logger: cfg.Logger,

@@ -158,10 +158,17 @@ func (w linkedWatch) Next(ctx context.Context) (tenure.Event, error) {
 	return e, err
 }
 
-func newWorld(t *testing.T, tenants int) *world {
+// virtual runs a test in virtual time. The skip has to happen outside the
+// bubble, or the test is reported as passed.
+func virtual(t *testing.T, test func(*testing.T)) {
+	t.Helper()
 	if underRace {
-		t.Skip("virtual time crashes the race detector now and then (golang.org/issue/78156): run it without")
+		t.Skip("virtual time can crash the race detector (golang.org/issue/78156); TestRealTime runs instead")
 	}
+	synctest.Test(t, test)
+}
+
+func newWorld(t *testing.T, tenants int) *world {
 	w := &world{
 		T: t, store: holdertest.NewStore(tenure.MonotonicClock()), change: func(*fleet.Config[*book]) {},
 		replicas: make(map[string]*replica), open: make(map[string]*book), broken: make(map[string]string),
@@ -383,7 +390,7 @@ func rollingRestart(t *testing.T) {
 var restarted = flag.Int("replicas", 10, "how many replicas are restarted one after the other")
 
 func restartAll(t *testing.T, number int, newFirst bool, most float64) {
-	synctest.Test(t, func(t *testing.T) {
+	virtual(t, func(t *testing.T) {
 		w := newWorld(t, max(90, number))
 		defer w.end()
 		names := make([]string, number) // guarded by w.mu
@@ -452,7 +459,7 @@ func restartAll(t *testing.T, number int, newFirst bool, most float64) {
 // Goal: of a replica that dies only the tenants move, each to one that lives, a
 // moment after the TTL, and the planner is not needed for it.
 func death(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtual(t, func(t *testing.T) {
 		w := newWorld(t, 300)
 		defer w.end()
 		for i := range 4 {
@@ -490,7 +497,7 @@ func death(t *testing.T) {
 func TestLife(t *testing.T) {
 	for seed := range uint64(1) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { life(t, rand.New(rand.NewPCG(seed, 1))) })
+			virtual(t, func(t *testing.T) { life(t, rand.New(rand.NewPCG(seed, 1))) })
 		})
 	}
 }

@@ -6,9 +6,10 @@ import (
 	"errors"
 	"net/http"
 	"net/http/httptest"
+	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -25,7 +26,7 @@ func (w hungWriter) Write(line []byte) (int, error) { <-w; return len(line), nil
 
 // A log that nobody reads holds up neither a request nor Close.
 func TestLogThatNobodyReads(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtual(t, func(t *testing.T) {
 		read := make(hungWriter)
 		defer close(read)
 		f, err := fleet.Join(t.Context(), fleet.Config[string]{
@@ -74,4 +75,22 @@ func TestCloseFlushesTheLog(t *testing.T) {
 			t.Errorf("%d of %d lines are written when Close returns", written, log.lines.Load())
 		}
 	})
+}
+
+// A logBuffer collects log lines and can be read while they are written.
+type logBuffer struct {
+	mu   sync.Mutex
+	text strings.Builder
+}
+
+func (b *logBuffer) Write(line []byte) (int, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.text.Write(line)
+}
+
+func (b *logBuffer) String() string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.text.String()
 }

@@ -33,7 +33,7 @@ func (f *Fleet[T]) open(name string, lease *holder.Lease) error {
 	open, cancel := context.WithCancelCause(lease.Context())
 	closed := context.AfterFunc(f.life, func() { cancel(ErrClosed) })
 	slow := time.AfterFunc(f.cfg.OpenTimeout, func() { cancel(errSlow) })
-	p := &openTenant[T]{tenant: name, lease: lease, opened: open, over: make(chan struct{})}
+	p := &tenancy[T]{tenant: name, lease: lease, opened: open, over: make(chan struct{})}
 	p.ctx, p.cancel = context.WithCancelCause(context.Background())
 	began, err := time.Now(), error(nil)
 	returned, hangs := f.work.Attend(open, func() {
@@ -45,8 +45,10 @@ func (f *Fleet[T]) open(name string, lease *holder.Lease) error {
 	long.Stop()
 	makeRoom()
 	if hangs || late && err == nil {
+		f.metrics.Opened(p.took, errSlow)
 		return f.abandonOpening(p, returned, &err)
 	}
+	f.metrics.Opened(p.took, err)
 	if err != nil {
 		if late {
 			err = fmt.Errorf("%w: %v", errSlow, err) // not as the end of a context that somebody wanted
@@ -72,10 +74,10 @@ func (f *Fleet[T]) open(name string, lease *holder.Lease) error {
 
 // abandonOpening gives a tenant up whose Open took too long, and may not have returned.
 // err is what it returns.
-func (f *Fleet[T]) abandonOpening(p *openTenant[T], returned <-chan struct{}, err *error) error {
+func (f *Fleet[T]) abandonOpening(p *tenancy[T], returned <-chan struct{}, err *error) error {
 	f.mu.Lock()
 	p.parting = true
-	p.hold(true)
+	p.requests.hold()
 	f.openTenants[p.tenant] = p // nothing else is done with it here until that is over
 	delete(f.taking, p.tenant)
 	f.changed(p.tenant)

@@ -7,7 +7,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"example.com/tenure"
@@ -321,7 +320,7 @@ func lastOneIsBarred(t *testing.T) {
 // Goal: a tenant that comes back to the list just when the cluster is away is served
 // soon after that, and not only from the next list on.
 func backInAnOutage(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtual(t, func(t *testing.T) {
 		w := newWorld(t, 10)
 		defer w.end()
 		var lists atomic.Int64

@@ -1,6 +1,7 @@
 package fleet
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 
 	"example.com/tenure"
 	"example.com/tenure/holder"
+	"example.com/tenure/internal/fleet/placement"
 	"example.com/tenure/internal/fleet/state"
 	"example.com/tenure/internal/fleet/task"
 )
@@ -16,17 +18,21 @@ import (
 // giveUp begins to give a tenant up, to whoever is ready to take it over or, if to
 // is nil, to nobody: then there is no way back, also for one that was to be taken
 // over. It is called with the fleet's lock held, and doesn't wait.
-func (f *Fleet[T]) giveUp(p *openTenant[T], to *state.Peer) {
+func (f *Fleet[T]) giveUp(p *tenancy[T], to *state.Peer) {
 	if p.final = p.final || to == nil; p.parting {
 		return
 	}
 	p.parting = true
-	p.hold(true)
+	began, quiet := time.Now(), p.requests.hold()
+	why := f.moveReason(p.tenant)
 	f.work.Go(func() {
-		if !f.awaitRequests(p, to) {
+		if !f.awaitRequests(p, to, quiet) {
 			return
 		}
 		again, err := f.closeTenant(p)
+		if to != nil && again == "" && err == nil {
+			f.metrics.Moved(string(why), time.Since(began))
+		}
 		f.closed(p, again)
 		if err != nil {
 			f.cfg.Logger.Warn("a tenant was not closed as it should be", "tenant", p.tenant, "error", err)
@@ -34,9 +40,23 @@ func (f *Fleet[T]) giveUp(p *openTenant[T], to *state.Peer) {
 	})
 }
 
+// moveReason says why a tenant leaves this replica. The caller holds the lock.
+func (f *Fleet[T]) moveReason(name string) placement.Reason {
+	_, why := f.table.Tenant(name).Proposed()
+	return cmp.Or(why, f.table.Vacates(f.table.Peer(f.me)), placement.Balance)
+}
+
+// reopen closes and reopens a tenant that a request found broken.
+func (f *Fleet[T]) reopen(o *openTenant[T]) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	o.broken = true
+	f.giveUp(o.tenancy, nil)
+}
+
 // closed notes that nothing of the tenant is left here. again is under which request id it
 // was released to this replica itself, to be opened anew, or "".
-func (f *Fleet[T]) closed(p *openTenant[T], again string) {
+func (f *Fleet[T]) closed(p *tenancy[T], again string) {
 	f.mu.Lock()
 	delete(f.openTenants, p.tenant)
 	close(p.over)
@@ -71,48 +91,80 @@ func (f *Fleet[T]) openAgain(name, requestID string) error {
 	return f.open(name, lease)
 }
 
-// awaitRequests waits until no request of the tenant runs. It is false if the tenant
-// stays after all: who was to take it over has given up, or has gone.
-func (f *Fleet[T]) awaitRequests(p *openTenant[T], to *state.Peer) bool {
-	patience := time.NewTimer(f.cfg.Patience * 4 / 5) // a request that waits for the tenant does so for all of it
-	defer patience.Stop()
-	quiet := p.quiet()
+// awaitRequests waits until no request of the tenant runs. It returns false if
+// the tenant stays, because the replica that wanted it has withdrawn.
+func (f *Fleet[T]) awaitRequests(p *tenancy[T], to *state.Peer, quiet <-chan struct{}) bool {
+	began := time.Now()
+	check := time.NewTicker(max(f.cfg.Patience/100, time.Millisecond))
+	defer check.Stop()
 	for {
 		f.mu.Lock()
-		off := !p.final && !f.table.Tenant(p.tenant).WantedBy(to.Owner) && p.lease.AssertHeld() == nil && f.life.Err() == nil
-		if off {
+		if !p.final && !f.table.Tenant(p.tenant).WantedBy(to.Owner) && p.lease.AssertHeld() == nil && f.life.Err() == nil {
 			p.parting = false
-			p.hold(false)
+			p.requests.resume()
 			f.changed(p.tenant)
-		}
-		changed := f.nextChange(p.tenant)
-		f.mu.Unlock()
-		if off {
+			f.mu.Unlock()
 			return false
+		}
+		changed, overdue := f.nextChange(p.tenant), f.graceOver(p, began)
+		f.mu.Unlock()
+		if overdue {
+			f.cancelRequests(p, quiet)
+			return true
 		}
 		select {
 		case <-quiet:
 			return true
 		case <-changed:
-		case <-patience.C:
-			p.cancel(errMoved)
-			select {
-			case <-quiet:
-				return true
-			case <-time.After(f.cfg.Patience):
-			}
-			// What still runs finds the gate closed, and the key is free when its
-			// TTL has passed.
-			f.abandon(p)
-			<-quiet
-			return true
+		case <-check.C:
+			f.relieve(p, time.Since(began))
 		}
+	}
+}
+
+// graceOver reports whether the running requests have had their time to finish.
+// In a drain that time counts from the start of the drain, or of the request if
+// that is later, so that streams cost it once and not once per tenant. The
+// caller holds the lock.
+func (f *Fleet[T]) graceOver(p *tenancy[T], held time.Time) bool {
+	grace := f.cfg.Patience * 4 / 5 // held requests wait for the whole Patience
+	newest, busy := p.requests.activity()
+	return busy && (time.Since(held) >= grace || f.leaves() && min(time.Since(f.leftAt), time.Since(newest)) >= grace)
+}
+
+// relieve admits held requests that the running ones may be waiting for, while
+// enough of the grace period is left for them to finish.
+func (f *Fleet[T]) relieve(p *tenancy[T], held time.Duration) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	limit := admitNone
+	switch {
+	case p.broken || p.ctx.Err() != nil:
+	case held < f.cfg.Patience/5:
+		limit = admitAll
+	case held < f.cfg.Patience*3/5:
+		limit = admitNested
+	}
+	if p.requests.relieve(limit) {
+		f.changed(p.tenant)
+	}
+}
+
+// cancelRequests cancels the running requests and waits for them. If they ignore
+// that, it closes the gate and lets the lease expire.
+func (f *Fleet[T]) cancelRequests(p *tenancy[T], quiet <-chan struct{}) {
+	p.cancel(errMoved)
+	select {
+	case <-quiet:
+	case <-time.After(f.cfg.Patience):
+		f.abandon(p)
+		<-quiet
 	}
 }
 
 // abandon closes the gate and ends the renewals without a release. The others hear
 // that the tenant is not served here, and wait in the queue for it.
-func (f *Fleet[T]) abandon(p *openTenant[T]) {
+func (f *Fleet[T]) abandon(p *tenancy[T]) {
 	f.mu.Lock()
 	known := p.abandoned || f.openTenants[p.tenant] != p
 	if !p.abandoned {
@@ -132,7 +184,7 @@ func (f *Fleet[T]) abandon(p *openTenant[T]) {
 // closeTenant closes a tenant that no request uses any more, and then releases it: to
 // who is ready to take it over at that moment, or to this replica again if it may stay:
 // under the request id that is returned then.
-func (f *Fleet[T]) closeTenant(p *openTenant[T]) (again string, err error) {
+func (f *Fleet[T]) closeTenant(p *tenancy[T]) (again string, err error) {
 	lost := errors.Is(p.lease.Err(), tenure.ErrLost) // then it is released to nobody
 	late := time.AfterFunc(f.cfg.Patience, func() { f.abandon(p) })
 	_, err = task.Guard("Close", func() (none struct{}, err error) { return none, f.cfg.Close(p.value) })

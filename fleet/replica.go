@@ -1,13 +1,11 @@
 package fleet
 
 import (
-	"context"
 	"errors"
 	"runtime"
 	"time"
 
 	"example.com/tenure"
-	"example.com/tenure/holder"
 	"example.com/tenure/internal/fleet/state"
 	"example.com/tenure/internal/fleet/task"
 )
@@ -226,12 +224,7 @@ func (f *Fleet[T]) checkLeases() {
 }
 
 // wake has the tenants without an owner looked at.
-func (f *Fleet[T]) wake() {
-	select {
-	case f.woken <- struct{}{}:
-	default:
-	}
-}
+func (f *Fleet[T]) wake() { signal(f.woken) }
 
 // nextChange returns a channel that is closed when something about the tenant
 // changes; "" is any tenant. It is called with the lock held.
@@ -260,55 +253,5 @@ func (f *Fleet[T]) setWarming(name string, warming bool) {
 	defer f.mu.Unlock()
 	if delete(f.warming, name); warming {
 		f.warming[name] = true
-	}
-}
-
-// announce holds the key that says this replica runs, for as long as it does,
-// and spells it anew when the replica begins to leave. It tells announced once,
-// when the others can see it and it has seen them, or why that will never be.
-func (f *Fleet[T]) announce(announced chan<- error) {
-	m := state.Member{Replica: f.cfg.Replica, Addr: f.cfg.Addr, Version: f.cfg.Version}
-	leaving := f.leaving.Done()
-	var before *holder.Lease
-	for f.life.Err() == nil {
-		lease, err := f.holder.AcquireWait(f.life, f.keys.Member(f.me, m), task.Sign)
-		if errors.Is(err, tenure.ErrStopped) {
-			tell(announced, err)
-			return
-		}
-		if err != nil {
-			task.Sleep(f.life, task.Retry)
-			continue
-		}
-		f.awaitTable(announced)
-		if before != nil {
-			ctx, cancel := context.WithTimeout(f.life, f.cfg.TTL)
-			_ = before.Release(ctx) // else it goes with the holder
-			cancel()
-		}
-		select {
-		case <-lease.Done():
-			before = nil
-		case <-leaving:
-			before, m.Leaving, leaving = lease, true, nil
-		case <-f.life.Done():
-		}
-	}
-}
-
-// awaitTable tells once that the table is there.
-func (f *Fleet[T]) awaitTable(announced chan<- error) {
-	select {
-	case <-f.ready:
-		tell(announced, nil)
-	case <-f.life.Done():
-	}
-}
-
-// tell says something once.
-func tell(listener chan<- error, err error) {
-	select {
-	case listener <- err:
-	default:
 	}
 }

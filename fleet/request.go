@@ -50,9 +50,7 @@ func (e *ElsewhereError) Error() string {
 // The context that work gets is ctx, ended also with the lease, and when the
 // tenant has to move and has waited for it long enough.
 func (f *Fleet[T]) Do(ctx context.Context, tenant string, work func(ctx context.Context, t T) error) error {
-	wait, cancel := context.WithTimeout(ctx, f.cfg.Patience)
-	defer cancel()
-	p, err := f.find(ctx, wait, tenant)
+	p, err := f.resolve(ctx, &query{tenant: tenant})
 	if err != nil {
 		return err
 	}
@@ -61,7 +59,7 @@ func (f *Fleet[T]) Do(ctx context.Context, tenant string, work func(ctx context.
 
 func (f *Fleet[T]) do(ctx context.Context, p *openTenant[T], work func(ctx context.Context, t T) error) error {
 	defer p.leave()
-	ctx, cancel := context.WithCancelCause(context.WithValue(ctx, inside{p.tenant}, true))
+	ctx, cancel := context.WithCancelCause(context.WithValue(context.WithValue(ctx, inside{}, true), inside{p.tenant}, true))
 	defer cancel(nil)
 	defer context.AfterFunc(p.ctx, func() { cancel(context.Cause(p.ctx)) })()
 	err := p.lease.Do(ctx, func(ctx context.Context) error { return work(ctx, p.value) })
@@ -69,12 +67,11 @@ func (f *Fleet[T]) do(ctx context.Context, p *openTenant[T], work func(ctx conte
 		err = fmt.Errorf("%w: %w", cause, err)
 	}
 	if errors.Is(err, ErrBroken) {
-		f.mu.Lock()
-		defer f.mu.Unlock()
-		f.giveUp(p, nil)
+		f.reopen(p)
 	}
 	return err
 }
 
-// inside is the key of a context that belongs to a request of the tenant.
+// inside is the key of a context that belongs to a request of the tenant. The
+// zero value stands for any tenant.
 type inside struct{ tenant string }

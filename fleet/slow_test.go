@@ -10,7 +10,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"example.com/tenure"
@@ -32,7 +31,7 @@ func (w *world) servedWithin(bound time.Duration) {
 // Goal: a fleet that is restarted as a whole, and whose planner waits for the list, shares
 // its tenants out without it.
 func restartedWithASlowList(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtual(t, func(t *testing.T) {
 		w := newWorld(t, 60)
 		defer w.end()
 		for _, name := range w.names {

@@ -8,6 +8,7 @@ import (
 	"example.com/tenure"
 	"example.com/tenure/internal/fleet/placement"
 	"example.com/tenure/internal/fleet/state"
+	"example.com/tenure/internal/fleet/stats"
 )
 
 // A Status is what a fleet's leases say of it.
@@ -161,4 +162,18 @@ func Uncordon(ctx context.Context, c Cluster, fleet, replica string) error {
 		}
 	}
 	return nil
+}
+
+// gauges returns the current values for the metrics.
+func (f *Fleet[T]) gauges() stats.Gauges {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	s := f.table.Status()
+	g := stats.Gauges{Open: len(f.openTenants), Unserved: len(s.Unserved), Quarantined: len(s.Quarantined)}
+	for _, r := range s.Replicas {
+		if r.Unreachable {
+			g.Unreachable++
+		}
+	}
+	return g
 }

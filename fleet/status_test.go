@@ -103,11 +103,11 @@ func nobodyIsLeft(t *testing.T) {
 // Goal: whoever looks while a tenant moves learns from where, to where and why; and the log of
 // the replica that plans has a line for all that are to move at once.
 func whyItMoves(t *testing.T) {
-	var log strings.Builder
+	var log logBuffer
 	inWorld(t, 2, 20, func(w *world) {
 		slowWarm(4 * time.Second)(w)
 		warm := w.change
-		logger := hclog.New(&hclog.LoggerOptions{Output: &log, Level: hclog.Info}) // it has a lock
+		logger := hclog.New(&hclog.LoggerOptions{Output: &log, Level: hclog.Info})
 		w.change = func(c *fleet.Config[*book]) { warm(c); c.Logger = logger }
 	}, func(w *world, all []*replica) {
 		look := func(from, to, why string) {

@@ -3,14 +3,13 @@ package fleet_test
 import (
 	"fmt"
 	"testing"
-	"testing/synctest"
 	"time"
 )
 
 // inWorld runs a test in virtual time, with so many replicas and tenants.
 func inWorld(t *testing.T, replicas, tenants int, change func(*world), test func(w *world, all []*replica)) {
 	t.Helper()
-	synctest.Test(t, func(t *testing.T) {
+	virtual(t, func(t *testing.T) {
 		w := newWorld(t, tenants)
 		defer w.end()
 		change(w)

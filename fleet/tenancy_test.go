@@ -11,7 +11,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"example.com/tenure"
@@ -35,7 +34,7 @@ func (w *world) owner(all []*replica, tenant string) *replica {
 // its table hear of first.
 func newFleet(t *testing.T) {
 	for range 100 {
-		synctest.Test(t, func(t *testing.T) {
+		virtual(t, func(t *testing.T) {
 			w := newWorld(t, 10)
 			defer w.end()
 			r := w.join("r1")

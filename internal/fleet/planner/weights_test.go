@@ -25,7 +25,7 @@ func planMinutes(tb testing.TB, minutes, replicas, tenants int, weight func(tena
 	var owners []string
 	for i := range replicas {
 		owners = append(owners, fmt.Sprintf("r%d/1", i))
-		p.Table.Put(tenure.Record{Key: p.Table.Member(owners[i], state.Member{}), Owner: owners[i], Held: true}, now)
+		p.Table.Put(tenure.Record{Key: p.Table.Member(owners[i], state.Member{}, nil), Owner: owners[i], Held: true}, now)
 	}
 	list := make([]Tenant, tenants)
 	for i := range list {

@@ -1,6 +1,7 @@
 package state
 
 import (
+	"maps"
 	"net/url"
 	"strconv"
 	"strings"
@@ -43,8 +44,9 @@ func (k Keys) Plan(owner, tenant string, why placement.Reason) string {
 }
 
 // Member spells what a replica says of itself.
-func (k Keys) Member(owner string, m Member) string {
+func (k Keys) Member(owner string, m Member, attrs url.Values) string {
 	q := url.Values{"addr": {m.Addr}}
+	maps.Copy(q, attrs)
 	if m.Version != "" {
 		q.Set("version", m.Version)
 	}

@@ -25,6 +25,7 @@ type Member struct {
 type Peer struct {
 	Owner string
 	Member
+	Attrs    url.Values                  // the parameters of its member key
 	keys     map[string]tenure.EventKind // those that say it runs, and what was last heard of each; empty if it runs no more
 	overdue  bool                        // it has missed the renewals of all of them: it may be dead
 	expired  bool                        // it is, or so long cut off that others may have its tenants
@@ -96,9 +97,13 @@ func (t *Table) putMember(rest string, r tenure.Record, now time.Time) {
 		m := Member{Replica: p.Replica, Addr: said.Get("addr"), Version: said.Get("version"), Leaving: said.Has("leaving")}
 		p.keys[r.Key] = tenure.EventRenewed // else the watch says so again
 		m.Leaving = m.Leaving || p.Leaving
-		p.Member = m
+		p.Member, p.Attrs = m, said
 	} else {
 		delete(p.keys, r.Key)
+		for key := range p.keys { // a listing may have shown the newer key first
+			_, query, _ := strings.Cut(key, "?")
+			p.Attrs, _ = url.ParseQuery(query) // it was parsed before
+		}
 	}
 	t.memberChanged(p, ran, now)
 }

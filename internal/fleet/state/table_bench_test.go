@@ -29,7 +29,7 @@ func BenchmarkTable(b *testing.B) {
 		t, now := NewTable("large"), time.Now()
 		for r := range replicas {
 			owner := fmt.Sprintf("r%d/abcdefghijklmnop", r)
-			t.Put(tenure.Record{Key: t.Member(owner, Member{}), Owner: owner, Epoch: 1, Held: true}, now)
+			t.Put(tenure.Record{Key: t.Member(owner, Member{}, nil), Owner: owner, Epoch: 1, Held: true}, now)
 		}
 		for _, block := range blocks {
 			news, err := wire.DecodeFollowed(block)

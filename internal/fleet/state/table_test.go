@@ -25,7 +25,7 @@ func TestMain(m *testing.M) {
 // watch had fallen behind when it went.
 func TestGoneUnseen(t *testing.T) {
 	now := time.Now()
-	member := tenure.Record{Key: Keys("f").Member("r1/a", Member{Replica: "r1"}), Owner: "r1/a", Epoch: 1, Held: true}
+	member := tenure.Record{Key: Keys("f").Member("r1/a", Member{Replica: "r1"}, nil), Owner: "r1/a", Epoch: 1, Held: true}
 	served := tenure.Record{Key: Keys("f").Tenant("t"), Owner: "r1/a", Epoch: 1, Held: true}
 	for _, listed := range [][]tenure.Record{{}, {served}, {served, member}} {
 		before, after := NewTable("f"), NewTable("f")
@@ -46,11 +46,11 @@ func TestGoneUnseen(t *testing.T) {
 func TestLeftToEachOther(t *testing.T) {
 	now, tables := time.Now(), make(map[string]*Table)
 	owners := []string{"r1/a", "r2/b", "r3/c"}
-	dead := tenure.Record{Key: Keys("f").Member(owners[0], Member{Replica: "r1"}), Owner: owners[0], Epoch: 1, Held: true}
+	dead := tenure.Record{Key: Keys("f").Member(owners[0], Member{Replica: "r1"}, nil), Owner: owners[0], Epoch: 1, Held: true}
 	for _, me := range owners[1:] {
 		tables[me] = NewTable("f")
 		for _, owner := range owners {
-			tables[me].Put(tenure.Record{Key: Keys("f").Member(owner, Member{}), Owner: owner, Epoch: 1, Held: true}, now)
+			tables[me].Put(tenure.Record{Key: Keys("f").Member(owner, Member{}, nil), Owner: owner, Epoch: 1, Held: true}, now)
 			for i := range 3 { // they have others, but I have more
 				if owner != owners[0] && (owner == me || i == 0) {
 					tables[me].Put(tenure.Record{Key: Keys("f").Tenant(owner + string(rune('0'+i))), Owner: owner, Epoch: 1, Held: true}, now)
@@ -92,7 +92,7 @@ func TestTwoMemberKeys(t *testing.T) {
 	now, f := time.Now(), NewTable("f")
 	var said []tenure.Record
 	for _, leaving := range []bool{false, true} {
-		said = append(said, tenure.Record{Key: f.Member("r1/a", Member{Leaving: leaving}), Owner: "r1/a", Epoch: 1, Held: true})
+		said = append(said, tenure.Record{Key: f.Member("r1/a", Member{Leaving: leaving}, nil), Owner: "r1/a", Epoch: 1, Held: true})
 		f.Put(said[len(said)-1], now)
 	}
 	for i, step := range []struct {
@@ -114,7 +114,7 @@ func TestTwoMemberKeys(t *testing.T) {
 // one to which requests are passed on again.
 func TestBackUnseen(t *testing.T) {
 	now, before, after := time.Now(), NewTable("f"), NewTable("f")
-	member := tenure.Record{Key: before.Member("r1/a", Member{}), Owner: "r1/a", Epoch: 1, Held: true}
+	member := tenure.Record{Key: before.Member("r1/a", Member{}, nil), Owner: "r1/a", Epoch: 1, Held: true}
 	before.Put(member, now)
 	before.NoteExpiry(tenure.Event{Kind: tenure.EventExpired, Record: member}, now)
 	after.Put(member, now.Add(time.Second))
@@ -130,7 +130,7 @@ func TestPlans(t *testing.T) {
 	now := time.Now()
 	k, table := Keys("f"), NewTable("f")
 	for _, owner := range []string{"r1/a", "r2/b"} {
-		table.Put(tenure.Record{Key: k.Member(owner, Member{}), Owner: owner, Epoch: 1, Held: true}, now)
+		table.Put(tenure.Record{Key: k.Member(owner, Member{}, nil), Owner: owner, Epoch: 1, Held: true}, now)
 	}
 	plan := tenure.Record{Key: k.Plan("r2/b", "a/b", placement.Leaving), Owner: "r1/a", Epoch: 1, Held: true}
 	served := tenure.Record{Key: k.Tenant("a/b"), Owner: "r1/a", Epoch: 1, Held: true}
@@ -191,7 +191,7 @@ func TestLostAnew(t *testing.T) {
 		after(d, tenure.Record{Key: f.Bar(owner, "t"), Owner: owner, Epoch: 1, Held: true})
 	}
 	for _, owner := range []string{"r2/b", "r3/c", "r4/d"} {
-		after(0, tenure.Record{Key: f.Member(owner, Member{}), Owner: owner, Epoch: 1, Held: true})
+		after(0, tenure.Record{Key: f.Member(owner, Member{}, nil), Owner: owner, Epoch: 1, Held: true})
 	}
 	serve(0, 1, "r1/a") // which has gone
 	serve(time.Second, 2, "r2/b")

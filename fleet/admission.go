@@ -1,0 +1,159 @@
+package fleet
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+)
+
+// An admission tracks the running requests of one tenant, and holds new ones
+// back while the tenant is being closed.
+type admission struct {
+	mu     sync.Mutex
+	newest *request  // head of the list of running requests
+	used   time.Time // when the last request finished
+	held   *hold     // nil while requests enter freely
+}
+
+// A request is an element of an admission's list.
+type request struct {
+	route        string
+	began        time.Time
+	older, newer *request
+}
+
+// A hold keeps new requests out until the running ones have finished.
+//
+// A running request may itself wait for a held one, when tenants call each
+// other. Such a call cannot be recognized once it has crossed the network, so a
+// hold that makes no progress admits waiting requests: first those on routes
+// that no stalled request uses, then all.
+type hold struct {
+	quiet   chan struct{} // closed when no request runs
+	stalls  int           // calls of relieve since a request entered or finished
+	callers []string      // routes of requests that were seen to stall
+	relief  relief
+	cutoff  time.Time // the relief applies to requests that have waited since before this
+}
+
+// A relief says which waiting requests a stalled hold admits.
+type relief int
+
+const (
+	admitNone    relief = iota
+	admitNested         // those made inside a request of another tenant on this replica
+	admitCallees        // also those whose route is not among the callers
+	admitAll
+)
+
+// stallsBeforeAll is the number of checks without progress that lead to admitAll.
+const stallsBeforeAll = 4
+
+func (h *hold) admits(ctx context.Context, q *query) bool {
+	switch {
+	case ctx.Value(inside{q.tenant}) != nil:
+		return true
+	case h.relief == admitNone || q.waiting.IsZero() || !q.waiting.Before(h.cutoff):
+		return false
+	case h.relief == admitAll || ctx.Value(inside{}) != nil:
+		return true
+	}
+	return h.relief == admitCallees && !slices.Contains(h.callers, q.route)
+}
+
+// enter adds r to the running requests, unless it has to wait. Once a held
+// tenant is quiet, nothing enters.
+func (a *admission) enter(ctx context.Context, q *query, r *request) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if h := a.held; h != nil {
+		if a.newest == nil || !h.admits(ctx, q) {
+			return false
+		}
+		h.stalls = 0
+	}
+	r.began, r.older = time.Now(), a.newest
+	if r.older != nil {
+		r.older.newer = r
+	}
+	a.newest = r
+	return true
+}
+
+func (a *admission) leave(r *request) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if r.older != nil {
+		r.older.newer = r.newer
+	}
+	if r.newer != nil {
+		r.newer.older = r.older
+	} else {
+		a.newest = r.older
+	}
+	if a.newest == nil {
+		a.used = time.Now()
+	}
+	if h := a.held; h != nil {
+		h.stalls = 0
+		if a.newest == nil && h.quiet != nil {
+			close(h.quiet)
+			h.quiet = nil
+		}
+	}
+}
+
+// hold keeps new requests out. The channel is closed when none runs.
+func (a *admission) hold() <-chan struct{} {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	quiet := make(chan struct{})
+	a.held = new(hold)
+	if a.newest == nil {
+		close(quiet)
+	} else {
+		a.held.quiet = quiet
+	}
+	return quiet
+}
+
+// resume ends a hold.
+func (a *admission) resume() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.held = nil
+}
+
+// relieve checks a hold for progress, and applies at most the given relief if
+// there was none. It reports whether waiting requests should try again.
+func (a *admission) relieve(limit relief) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	h := a.held
+	h.relief = admitNone
+	if h.stalls++; h.stalls == 1 {
+		return false
+	}
+	for r := a.newest; r != nil; r = r.older {
+		if !slices.Contains(h.callers, r.route) {
+			h.callers = append(h.callers, r.route)
+		}
+	}
+	if h.stalls <= stallsBeforeAll {
+		limit = min(limit, admitCallees)
+	}
+	h.relief, h.cutoff = limit, time.Now()
+	return limit != admitNone
+}
+
+// activity returns when the newest running request began or, if none runs, when
+// the last one finished.
+func (a *admission) activity() (at time.Time, busy bool) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.newest != nil {
+		return a.newest.began, true
+	}
+	return a.used, false
+}

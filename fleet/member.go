@@ -1,0 +1,83 @@
+package fleet
+
+import (
+	"context"
+	"errors"
+
+	"example.com/tenure"
+	"example.com/tenure/holder"
+	"example.com/tenure/internal/fleet/state"
+	"example.com/tenure/internal/fleet/task"
+)
+
+// announce holds the key that says this replica runs, for as long as it does,
+// and spells it anew when the replica begins to leave. It tells announced once,
+// when the others can see it and it has seen them, or why that will never be.
+func (f *Fleet[T]) announce(announced chan<- error) {
+	var before *holder.Lease
+	for f.life.Err() == nil {
+		lease, err := f.holder.AcquireWait(f.life, f.memberKey(), task.Sign)
+		if errors.Is(err, tenure.ErrStopped) {
+			tell(announced, err)
+			return
+		}
+		if err != nil {
+			task.Sleep(f.life, task.Retry)
+			continue
+		}
+		f.awaitTable(announced)
+		if before != nil {
+			ctx, cancel := context.WithTimeout(f.life, f.cfg.TTL)
+			_ = before.Release(ctx) // else it goes with the holder
+			cancel()
+		}
+		for f.life.Err() == nil && lease.Err() == nil && lease.Key() == f.memberKey() {
+			select {
+			case <-lease.Done():
+			case <-f.reannounce:
+			case <-f.life.Done():
+			}
+		}
+		before = lease
+	}
+}
+
+// awaitTable tells once that the table is there.
+func (f *Fleet[T]) awaitTable(announced chan<- error) {
+	select {
+	case <-f.ready:
+		tell(announced, nil)
+	case <-f.life.Done():
+	}
+}
+
+// tell says something once.
+func tell(listener chan<- error, err error) {
+	select {
+	case listener <- err:
+	default:
+	}
+}
+
+// memberKey returns the key that describes this replica now.
+func (f *Fleet[T]) memberKey() string {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.keys.Member(f.me, state.Member{Addr: f.cfg.Addr, Version: f.cfg.Version, Leaving: f.leaves()}, f.attrs)
+}
+
+// setAttr sets a parameter of the member key. It does not wait for the announcement.
+func (f *Fleet[T]) setAttr(name, value string) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.attrs.Set(name, value)
+	signal(f.reannounce)
+}
+
+// signal leaves a token in a channel of capacity one.
+func signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
