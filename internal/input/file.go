@@ -1,0 +1,80 @@
+package input
+
+import (
+	"bufio"
+	"bytes"
+	"compress/gzip"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+)
+
+const bom = "\xef\xbb\xbf"
+
+// ErrUTF16 reports text with a UTF-16 byte order mark, as Windows PowerShell writes it.
+var ErrUTF16 = errors.New("the text is encoded as UTF-16: save it as UTF-8")
+
+// TrimBOM removes a leading UTF-8 byte order mark.
+func TrimBOM(text []byte) []byte { return bytes.TrimPrefix(text, []byte(bom)) }
+
+// Reader returns the content of r, decompressed if it is gzip and without a
+// leading UTF-8 byte order mark. It returns [ErrUTF16] for UTF-16 text.
+func Reader(r io.Reader) (io.Reader, error) {
+	buffered, start, err := peek(r)
+	if err == nil && bytes.HasPrefix(start, []byte("\x1f\x8b")) {
+		var unzipped *gzip.Reader
+		if unzipped, err = gzip.NewReader(buffered); err != nil {
+			return nil, fmt.Errorf("decompressing: %w", err)
+		}
+		buffered, start, err = peek(unzipped)
+	}
+	switch {
+	case err != nil:
+		return nil, err
+	case bytes.HasPrefix(start, []byte("\xff\xfe")), bytes.HasPrefix(start, []byte("\xfe\xff")):
+		return nil, ErrUTF16
+	case string(start) == bom:
+		_, err = buffered.Discard(len(bom))
+	}
+	return buffered, err
+}
+
+func peek(r io.Reader) (*bufio.Reader, []byte, error) {
+	buffered := bufio.NewReader(r)
+	start, err := buffered.Peek(len(bom))
+	if err == io.EOF {
+		err = nil
+	}
+	return buffered, start, err
+}
+
+// Open opens a file through [Reader]. The path "-" is stdin, unless stdin is nil.
+func Open(path string, stdin io.Reader) (io.ReadCloser, error) {
+	source := io.NopCloser(stdin)
+	if path != "-" || stdin == nil {
+		file, err := os.Open(path)
+		if err != nil {
+			return nil, err
+		}
+		source = file
+	}
+	content, err := Reader(source)
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("%s: %w", path, err), source.Close())
+	}
+	return struct {
+		io.Reader
+		io.Closer
+	}{content, source}, nil
+}
+
+// ReadFile reads a whole file through [Reader].
+func ReadFile(path string) ([]byte, error) {
+	file, err := Open(path, nil)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	return io.ReadAll(file)
+}
