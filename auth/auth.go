@@ -21,6 +21,7 @@ import (
 	"crypto/x509"
 	"fmt"
 	"slices"
+	"strings"
 
 	"example.com/tenure"
 )
@@ -51,7 +52,7 @@ func (r Role) String() string {
 // are not for giving: who is a node is said by its certificate. The error is a
 // [*tenure.InvalidError].
 func ParseRole(name string) (Role, error) {
-	if i := slices.Index(roleNames[:], name); i >= int(Read) && i <= int(Admin) {
+	if i := slices.Index(roleNames[:], strings.ToLower(strings.TrimSpace(name))); i >= int(Read) && i <= int(Admin) {
 		return Role(i), nil
 	}
 	return None, &tenure.InvalidError{Field: "role", Value: fmt.Sprintf("%q", name), Bound: "read, lease or admin"}
@@ -89,6 +90,10 @@ type TLS struct {
 	// where there is no TLS yet. It is for the first of two rolling restarts
 	// only.
 	Migrate bool
+	// AllowPrefixes gives certificates, by name, roles for key prefixes in addition
+	// to their role in Allow. Each rule must have a prefix. If it is not nil, the
+	// names read, lease and admin have no default role.
+	AllowPrefixes map[string][]Rule
 }
 
 // Validate reports, as a [*tenure.InvalidError], what would let in the wrong ones or
@@ -98,11 +103,18 @@ func (t *TLS) Validate() error {
 		return nil
 	}
 	if t.Credentials == nil {
-		return &tenure.InvalidError{Field: "TLS.Credentials", Value: "nil", Bound: "given, or TLS left out"}
+		return &tenure.InvalidError{Field: "TLS.Credentials", Value: "nil", Bound: "set unless TLS is nil"}
 	}
 	for name, role := range t.Allow {
 		if role > Admin {
-			return &tenure.InvalidError{Field: "TLS.Allow", Value: fmt.Sprintf("%v for %q", role, name), Bound: "read, lease or admin: who is a node is said by its certificate"}
+			return &tenure.InvalidError{Field: "TLS.Allow", Value: fmt.Sprintf("%v for %q", role, name), Bound: "read, lease or admin: only the node name grants the node role"}
+		}
+	}
+	for _, rules := range t.AllowPrefixes {
+		for _, rule := range rules {
+			if err := rule.validateLimited(); err != nil {
+				return err
+			}
 		}
 	}
 	return nil
@@ -117,9 +129,10 @@ func (t *TLS) role(leaf *x509.Certificate) Role {
 		switch given, ok := t.Allow[name]; {
 		case name == t.nodeName():
 			return Node
-		case t.Allow == nil:
-			given, _ = ParseRole(name)
-			role = max(role, given)
+		case t.Allow == nil && t.AllowPrefixes == nil:
+			if given, _ = ParseRole(name); given.String() == name { // names are case-sensitive
+				role = max(role, given)
+			}
 		case ok:
 			role = max(role, given)
 		}

@@ -2,17 +2,15 @@ package auth
 
 import (
 	"bytes"
-	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/hex"
 	"errors"
 	"fmt"
-	"os"
 	"slices"
-	"strings"
 	"sync"
 	"time"
+
+	"example.com/tenure/internal/input"
 )
 
 // Files returns the credentials in three PEM files: a certificate (with those
@@ -41,6 +39,9 @@ type FileSet struct {
 	content [3][]byte // that was read last, in force or not
 	pair    *tls.Certificate
 	roots   *x509.CertPool
+
+	expiring *x509.Certificate // the first of the chain to expire
+	nodeName string            // set by RequireNode
 }
 
 // Certificate implements [Credentials].
@@ -55,16 +56,35 @@ func (f *FileSet) Roots() (*x509.CertPool, error) {
 	return roots, nil
 }
 
-// Expires returns when the certificate in force ends.
+// Expires returns when the current certificate or one of its issuers expires.
 func (f *FileSet) Expires() time.Time {
-	pair, _ := f.now()
-	return pair.Leaf.NotAfter
+	_, notAfter := f.Validity()
+	return notAfter
+}
+
+// Validity returns the validity period of the certificate that expires first in
+// the current chain, including the CA.
+func (f *FileSet) Validity() (notBefore, notAfter time.Time) {
+	f.now()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.expiring.NotBefore, f.expiring.NotAfter
+}
+
+// firstToExpire returns the certificate that limits the longest-lived chain.
+func firstToExpire(chains [][]*x509.Certificate) *x509.Certificate {
+	byExpiry := func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }
+	var limits []*x509.Certificate
+	for _, chain := range chains {
+		limits = append(limits, slices.MinFunc(chain, byExpiry))
+	}
+	return slices.MaxFunc(limits, byExpiry)
 }
 
 func (f *FileSet) now() (*tls.Certificate, *x509.CertPool) {
 	err := f.read()
 	if err != nil && f.Warn != nil {
-		f.Warn(fmt.Errorf("the old certificates stay in force: %w", err))
+		f.Warn(fmt.Errorf("keeping the previous certificates: %w", err))
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -77,7 +97,7 @@ func (f *FileSet) read() error {
 	defer f.mu.Unlock()
 	var content [3][]byte
 	for i, name := range []string{f.cert, f.key, f.ca} {
-		text, err := os.ReadFile(name)
+		text, err := input.ReadFile(name)
 		if err != nil && f.pair == nil {
 			return err
 		}
@@ -88,12 +108,15 @@ func (f *FileSet) read() error {
 	}
 	f.content = content
 	pair, err := tls.X509KeyPair(content[0], content[1])
+	if err != nil && bytes.Contains(content[1], []byte("ENCRYPTED")) {
+		return fmt.Errorf("%s is encrypted with a passphrase: decrypt it with 'openssl pkey'", f.key)
+	}
 	if err != nil {
 		return fmt.Errorf("%s with %s: %w", f.cert, f.key, err)
 	}
 	roots := x509.NewCertPool()
 	if !roots.AppendCertsFromPEM(content[2]) {
-		return fmt.Errorf("%s has no certificate of an authority", f.ca)
+		return fmt.Errorf("%s contains no CA certificate in PEM format", f.ca)
 	}
 	// A certificate that its own authorities don't vouch for is of no use to
 	// anybody here: the files don't belong together. That it has ended is another
@@ -102,10 +125,19 @@ func (f *FileSet) read() error {
 	if ended := pair.Leaf.NotAfter; ended.Before(at) {
 		at = ended
 	}
-	if err := verify(chainOf(pair.Certificate), roots, at, x509.ExtKeyUsageAny); err != nil {
+	chains, err := verifiedChains(chainOf(pair.Certificate), roots, at, x509.ExtKeyUsageAny)
+	if err != nil {
 		return fmt.Errorf("%s was not signed by %s: %w", f.cert, f.ca, err)
 	}
-	f.pair, f.roots = &pair, roots
+	if f.nodeName != "" {
+		if err := checkNode(&pair, roots, f.nodeName); err != nil {
+			return fmt.Errorf("%s: %w", f.cert, err)
+		}
+		if expiry := pair.Leaf.NotAfter; time.Now().After(expiry) && expiry.Before(f.pair.Leaf.NotAfter) {
+			return fmt.Errorf("%s expired at %s: reissue it", f.cert, expiry.Format(time.RFC3339))
+		}
+	}
+	f.pair, f.roots, f.expiring = &pair, roots, firstToExpire(chains)
 	return nil
 }
 
@@ -122,89 +154,17 @@ func chainOf(raw [][]byte) []*x509.Certificate {
 // verify reports why a chain is not signed by the roots for that use at that
 // time.
 func verify(chain []*x509.Certificate, roots *x509.CertPool, at time.Time, use x509.ExtKeyUsage) error {
+	_, err := verifiedChains(chain, roots, at, use)
+	return err
+}
+
+func verifiedChains(chain []*x509.Certificate, roots *x509.CertPool, at time.Time, use x509.ExtKeyUsage) ([][]*x509.Certificate, error) {
 	if len(chain) == 0 {
-		return errors.New("no certificate was shown")
+		return nil, errors.New("no certificate was presented")
 	}
 	between := x509.NewCertPool()
 	for _, c := range chain[1:] {
 		between.AddCert(c)
 	}
-	_, err := chain[0].Verify(x509.VerifyOptions{Roots: roots, Intermediates: between, CurrentTime: at, KeyUsages: []x509.ExtKeyUsage{use}})
-	return err
-}
-
-// Tokens are secrets that HTTP requests can come with, and what each may do.
-// They are kept in a file of lines, which is read again when it is a second old:
-//
-//	lease ledger 9f86d081884c7d659a2feaa0c55ad015a3bf4f1b2b0b822cd15d6c15b0f00a08
-//
-// with the role, a name for people, and the token's SHA-256 in hex. Lines that
-// begin with # don't count.
-type Tokens struct {
-	// Warn, unless nil, is called with why the file can't be read any more, once each
-	// time that begins. It must be set before the first use and must not block.
-	Warn func(error)
-
-	path string
-
-	mu    sync.Mutex
-	read  time.Time
-	roles map[[sha256.Size]byte]Role // nil while the file can't be read
-}
-
-// minToken is how many bytes a token has at least. Its hash is not salted, so it
-// has to be random; [NewToken] makes one.
-const minToken = 20
-
-// ReadTokens returns the tokens in a file. The error names the line.
-func ReadTokens(path string) (*Tokens, error) {
-	t := &Tokens{path: path}
-	roles, err := parseTokens(path)
-	t.roles, t.read = roles, time.Now()
-	return t, err
-}
-
-// Role returns what a token may do. Where the file can't be read any more, no
-// token may do anything.
-func (t *Tokens) Role(token string) Role {
-	if len(token) < minToken {
-		return None
-	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if time.Since(t.read) > time.Second {
-		roles, err := parseTokens(t.path)
-		if err != nil && t.roles != nil && t.Warn != nil {
-			t.Warn(fmt.Errorf("no token may do anything until the file can be read again, certificates count as before: %w", err))
-		}
-		t.roles, t.read = roles, time.Now()
-	}
-	return t.roles[sha256.Sum256([]byte(token))]
-}
-
-func parseTokens(path string) (map[[sha256.Size]byte]Role, error) {
-	text, err := os.ReadFile(path)
-	if err != nil {
-		return nil, err
-	}
-	roles := make(map[[sha256.Size]byte]Role)
-	for i, line := range strings.Split(string(text), "\n") {
-		fields := strings.Fields(line)
-		if len(fields) == 0 || strings.HasPrefix(fields[0], "#") {
-			continue
-		}
-		if len(fields) != 3 {
-			return nil, fmt.Errorf("%s, line %d: it has %d words, not a role, a name and a hash", path, i+1, len(fields))
-		}
-		role, err := ParseRole(fields[0])
-		if err != nil {
-			return nil, fmt.Errorf("%s, line %d: %w", path, i+1, err)
-		}
-		sum, err := hex.DecodeString(fields[2])
-		if err != nil || len(sum) != sha256.Size {
-			return nil, fmt.Errorf("%s, line %d: the last word is no SHA-256 in hex", path, i+1)
-		}
-		roles[[sha256.Size]byte(sum)] = role
-	}
-	return roles, nil
+	return chain[0].Verify(x509.VerifyOptions{Roots: roots, Intermediates: between, CurrentTime: at, KeyUsages: []x509.ExtKeyUsage{use}})
 }

@@ -13,6 +13,8 @@ import (
 	"errors"
 	"fmt"
 	"math/big"
+	"net"
+	"net/url"
 	"time"
 )
 
@@ -40,21 +42,32 @@ func NewAuthority(name string) (Issued, error) {
 
 // Issue makes a certificate with these names, signed by an authority. A node's
 // has the node name among them; a client's has the names that roles are given
-// to.
+// to. A name that is an IP address is also added as an IP address, and a name
+// with "://" becomes a URI.
 func (authority Issued) Issue(names ...string) (Issued, error) {
 	if len(names) == 0 {
 		return Issued{}, errors.New("a certificate needs a name")
 	}
 	ca, err := tls.X509KeyPair(authority.Cert, authority.Key)
 	if err != nil {
-		return Issued{}, fmt.Errorf("the authority: %w", err)
+		return Issued{}, fmt.Errorf("invalid CA: %w", err)
 	}
 	if !ca.Leaf.IsCA {
-		return Issued{}, errors.New("the authority: its certificate is not one of an authority")
+		return Issued{}, errors.New("invalid CA: not a CA certificate")
 	}
 	template := &x509.Certificate{
-		Subject: pkix.Name{CommonName: names[0]}, DNSNames: names, KeyUsage: x509.KeyUsageDigitalSignature,
+		Subject: pkix.Name{CommonName: names[0]}, KeyUsage: x509.KeyUsageDigitalSignature,
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
+	}
+	for _, name := range names {
+		if uri, err := url.Parse(name); err == nil && uri.Host != "" && uri.Scheme != "" && uri.String() == name {
+			template.URIs = append(template.URIs, uri)
+			continue
+		}
+		template.DNSNames = append(template.DNSNames, name)
+		if ip := net.ParseIP(name); ip != nil {
+			template.IPAddresses = append(template.IPAddresses, ip)
+		}
 	}
 	return issue(template, CertificateAge, ca.Leaf, ca.PrivateKey)
 }

@@ -105,7 +105,7 @@ func (s *secure) recheck(now time.Time) {
 	var cut []*conn
 	for c := range s.open {
 		at := now
-		if c.role == Node {
+		if c.caller.Role == Node {
 			at = c.since
 		}
 		if roots == c.roots && at.Before(c.chain[0].NotAfter) {
@@ -131,7 +131,7 @@ type conn struct {
 	done   bool
 	failed error
 	talk   net.Conn // what is read and written, once it is known
-	role   Role
+	caller Caller
 	chain  []*x509.Certificate // of the peer, nil without a certificate
 	since  time.Time
 
@@ -163,13 +163,13 @@ func (c *conn) handshake() (net.Conn, error) {
 	t, raw := c.secure.tls, &replayed{Conn: c.Conn, first: first}
 	if first[0] != typeHandshake {
 		if t.Migrate {
-			c.role = Node
+			c.caller.Role = Node
 			return raw, nil
 		}
 		if first[0] >= 'A' && first[0] <= 'Z' { // a request of HTTP: say why, as far as it can be heard
 			_, _ = c.Conn.Write([]byte("HTTP/1.0 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\nthis port takes TLS only\n"))
 		}
-		return nil, errors.New("plain text where TLS is asked for")
+		return nil, errors.New("received plain text on a TLS port")
 	}
 	config := &tls.Config{
 		MinVersion:             tls.VersionTLS13,
@@ -212,12 +212,15 @@ func (c *conn) verify(state tls.ConnectionState) error {
 	if err := verify(state.PeerCertificates, roots, c.since, x509.ExtKeyUsageClientAuth); err != nil {
 		return err
 	}
-	c.chain, c.roots, c.role = state.PeerCertificates, roots, c.secure.tls.role(state.PeerCertificates[0])
+	c.chain, c.roots, c.caller = state.PeerCertificates, roots, c.secure.tls.caller(state.PeerCertificates[0])
 	return nil
 }
 
 // Role implements [Peer].
-func (c *conn) Role() Role { return c.role }
+func (c *conn) Role() Role { return c.caller.Role }
+
+// Caller serves [CallerOf].
+func (c *conn) Caller() Caller { return c.caller }
 
 func (c *conn) Read(p []byte) (int, error) {
 	talk, err := c.ready()
@@ -342,7 +345,7 @@ func (t *TLS) verifyNode(state tls.ConnectionState) error {
 		return &notNodeError{err}
 	}
 	if names := namesOf(state.PeerCertificates[0]); !slices.Contains(names, t.nodeName()) {
-		return &notNodeError{fmt.Errorf("its certificate is for %.200q, and not for %s, which nodes have", strings.Join(names, ", "), t.nodeName())}
+		return &notNodeError{fmt.Errorf("the server certificate is for %.200q and lacks the node name %s", strings.Join(names, ", "), t.nodeName())}
 	}
 	return nil
 }
