@@ -194,7 +194,7 @@ func TestStrangers(t *testing.T) {
 		dialler, taker *auth.TLS
 		says           string
 	}{
-		{"a client plays a node", client, client, "its certificate is for \"lease\", and not for node.tenure"},
+		{"a client plays a node", client, client, "is for \"lease\" and lacks the node name node.tenure"},
 		{"a stranger plays a node", client, stranger, "unknown authority"},
 		{"a stranger dials", stranger, node, ""},
 	} {
