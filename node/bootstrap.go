@@ -13,15 +13,12 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
-	"github.com/hashicorp/raft"
 
 	"example.com/tenure"
 	"example.com/tenure/fsm"
 	"example.com/tenure/internal/bootstrap"
 	"example.com/tenure/internal/outcome"
 	"example.com/tenure/internal/wire"
-	"example.com/tenure/node/internal/port"
-	"example.com/tenure/node/internal/storage"
 )
 
 // A cluster is bootstrapped once, from a list that is the same on all its nodes. Who
@@ -388,111 +385,6 @@ func (n *Node) changeIdentity(change func(*identity) error) error {
 	return nil
 }
 
-// participate starts Raft, once. The identity on the disk holds the cluster id.
-func (n *Node) participate(ctx context.Context) error {
-	n.changing.Lock()
-	defer n.changing.Unlock()
-	if n.raft.Load() != nil || n.ctx.Err() != nil {
-		return n.Err()
-	}
-	n.transport = n.openTransport()
-	stores := n.guard.ForRaft()
-	config := n.raftConfig()
-	var r *raft.Raft
-	var failed error
-	started := storage.Go(func() {
-		if failed = n.writeConfiguration(config, stores); failed == nil {
-			r, failed = n.newRaft(config, stores)
-		}
-	})
-	select {
-	case err := <-started:
-		if err = errors.Join(err, failed, n.Err()); err != nil {
-			go shutLate(n.transport, nil, &r)
-			return fmt.Errorf("starting Raft: %w", err)
-		}
-	case <-n.ctx.Done():
-		go shutLate(n.transport, started, &r)
-		return fmt.Errorf("starting Raft: %w", n.Err())
-	case <-ctx.Done():
-		go shutLate(n.transport, started, &r)
-		return fmt.Errorf("starting Raft: %w", ctx.Err())
-	}
-	n.raft.Store(r)
-	n.waiting.set("no leader is known: the voters are electing, or no majority of them is up and connected")
-	close(n.member)
-	n.background.start(func() { n.follow(n.ctx, r) })
-	n.background.start(func() { n.watchLeader(r) })
-	n.background.start(func() { n.boundLog(r) })
-	n.background.start(n.learnAges)
-	n.background.start(n.compareStates)
-	n.background.start(n.watchMembership)
-	n.background.start(n.announce)
-	return nil
-}
-
-// cachedEntries is how many of the newest entries are kept in memory: what is
-// about to be sent to the followers and to be applied, of up to 128 KiB each.
-const cachedEntries = 32
-
-// newRaft starts Raft over the stores, which it would otherwise ask for every
-// entry that it has just stored: once for each follower and once to apply it.
-func (n *Node) newRaft(config *raft.Config, stores storage.Stores) (*raft.Raft, error) {
-	log, err := raft.NewLogCache(cachedEntries, stores.Log)
-	if err != nil {
-		return nil, err
-	}
-	return raft.NewRaft(config, replica{n}, log, stores.Stable, stores.Snapshots, n.transport)
-}
-
-// shutLate ends a start of Raft that failed, or that nobody waits for any more:
-// the closed storage ends one that is still under way.
-func shutLate(t *port.Transport, started <-chan error, r **raft.Raft) {
-	if started != nil {
-		<-started
-	}
-	if *r != nil {
-		(*r).Shutdown()
-	}
-	_ = t.Close()
-}
-
-// writeConfiguration writes Raft's first configuration on a first member, unless an earlier
-// start did.
-func (n *Node) writeConfiguration(config *raft.Config, stores storage.Stores) error {
-	promise := n.identity().Promise
-	if !promise.Stands {
-		return nil
-	}
-	var first raft.Configuration // the same on all first members
-	for _, f := range promise.Cluster.Members {
-		first.Servers = append(first.Servers, raft.Server{Suffrage: raft.Voter, ID: serverID(f.ID, f.Incarnation), Address: raft.ServerAddress(f.Addr)})
-	}
-	has, err := raft.HasExistingState(stores.Log, stores.Stable, stores.Snapshots)
-	if err != nil {
-		return err
-	}
-	if !has {
-		return raft.BootstrapCluster(config, stores.Log, stores.Stable, stores.Snapshots, n.transport, first)
-	}
-	return completeBootstrap(stores, first)
-}
-
-// completeBootstrap writes the first entry of the log if a crash came between
-// the first term, which BootstrapCluster writes before it, and the entry. In
-// that state nothing was ever sent or voted for.
-func completeBootstrap(stores storage.Stores, first raft.Configuration) error {
-	last, err := stores.Log.LastIndex()
-	if err != nil || last > 0 {
-		return err
-	}
-	snapshots, err := stores.Snapshots.List()
-	if err != nil || len(snapshots) > 0 {
-		return err
-	}
-	return stores.Log.StoreLog(&raft.Log{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(first)})
-}
-
 // A waiting is what the node waits for, for a person.
 type waiting struct {
 	mu     sync.Mutex
@@ -533,47 +425,4 @@ func (w *waiting) get() string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.text
-}
-
-// Ready reports, as an [*tenure.UnavailableError], why the node can't serve
-// now: it has no cluster yet or not the vote that it was configured for, it knows
-// no leader, or it has stopped. So whoever restarts nodes in turn, and waits for
-// each, never takes the cluster's majority away.
-func (n *Node) Ready() error {
-	switch {
-	case n.Err() != nil:
-		return &tenure.UnavailableError{Reason: "the node has stopped", Err: n.Err()}
-	case n.raft.Load() == nil:
-		return &tenure.UnavailableError{Reason: n.waiting.get()}
-	}
-	if n.guard.Stalled() {
-		return &tenure.UnavailableError{Reason: "this node's disk does not answer"}
-	}
-	if _, addr := n.leader(); addr == "" {
-		return &tenure.UnavailableError{Reason: n.waiting.get()}
-	}
-	if id, _ := n.machine.Cluster(); id == "" || n.age() < 0 {
-		return &tenure.UnavailableError{Reason: "the node has not caught up with the cluster yet"}
-	}
-	if i := n.identity(); !i.Admitted && !i.Promise.Stands {
-		return &tenure.UnavailableError{Reason: "the node is not a member as it was configured yet: " + n.waiting.get()}
-	}
-	return nil
-}
-
-// largestTTL is the cluster's, as far as this node knows.
-func (n *Node) largestTTL() time.Duration {
-	if _, largest := n.machine.Cluster(); largest > 0 {
-		return largest
-	}
-	return tenure.MaxTTL
-}
-
-// askableTTL is the longest that a request may ask for, as far as this node can
-// say: the largest TTL may have been raised by an entry that it has yet to apply.
-func (n *Node) askableTTL() time.Duration {
-	if s := n.sequencer.Load(); s != nil && s.Established() {
-		return n.largestTTL()
-	}
-	return tenure.MaxTTL
 }

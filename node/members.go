@@ -11,9 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"example.com/tenure"
-	"example.com/tenure/fsm"
 	"example.com/tenure/internal/outcome"
-	"example.com/tenure/internal/route"
 	"example.com/tenure/internal/wire"
 )
 
@@ -200,62 +198,6 @@ func (n *Node) remove(ctx context.Context, id string, hops int) error {
 			return r.RemoveServer(server.ID, 0, remaining(ctx)), nil
 		})
 	})
-}
-
-// Configure changes the cluster for all its nodes. It blocks until the log has
-// it, or ctx ends. A value that can't be is an [*tenure.InvalidError].
-func (n *Node) Configure(ctx context.Context, c tenure.ClusterChange) error {
-	return n.configure(ctx, c, 1)
-}
-
-func (n *Node) configure(ctx context.Context, change tenure.ClusterChange, hops int) error {
-	if change.LargestTTL != 0 {
-		if err := validateLargestTTL(change.LargestTTL); err != nil {
-			return err
-		}
-	}
-	return n.atLeader(ctx, hops, wire.OpConfigure, change, nil, func(ctx context.Context, r *raft.Raft) error {
-		settings := fsm.Settings{LargestTTL: change.LargestTTL, ResumeFloor: change.StoresKnown}
-		if change.Finalize {
-			if err := n.allKnow(ctx, r, fsm.FormatVersion); err != nil {
-				return err
-			}
-			settings.Version = fsm.FormatVersion
-		}
-		s := n.sequencer.Load()
-		if s == nil {
-			return n.notLeader()
-		}
-		b := route.Batch{Commands: []fsm.Command{{Kind: fsm.Cluster, Settings: settings}}}
-		return local{s}.Lease(ctx, b)[0].Err
-	})
-}
-
-// allKnow reports which members don't know a version of log entries, or don't
-// say.
-func (n *Node) allKnow(ctx context.Context, r *raft.Raft, version uint8) error {
-	members, _, err := n.confirmedMembers(ctx, r)
-	if err != nil {
-		return err
-	}
-	var old []string
-	for _, m := range members {
-		if m.ID == n.cfg.ID {
-			continue
-		}
-		var who wire.Identity
-		err := n.conns.Ask(ctx, m.Addr, wire.OpIdentify, nil, &who)
-		switch {
-		case err != nil:
-			return &tenure.UnavailableError{Reason: fmt.Sprintf("%s at %s does not answer, and every member has to know the version: bring it back or remove it", m.ID, m.Addr), Err: err}
-		case who.Version < version:
-			old = append(old, m.ID)
-		}
-	}
-	if len(old) > 0 {
-		return &tenure.InvalidError{Field: "version", Value: fmt.Sprint(version), Bound: "known to every member: upgrade " + strings.Join(old, ", ") + " first"}
-	}
-	return nil
 }
 
 // find returns the server of the node with that id, and the number of voters.

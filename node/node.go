@@ -13,14 +13,12 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
-	"example.com/tenure"
 	"example.com/tenure/fsm"
 	"example.com/tenure/internal/budget"
 	"example.com/tenure/internal/httpapi"
 	"example.com/tenure/internal/leader"
 	"example.com/tenure/internal/logqueue"
 	"example.com/tenure/internal/machine"
-	"example.com/tenure/internal/outcome"
 	"example.com/tenure/internal/owners"
 	"example.com/tenure/internal/route"
 	"example.com/tenure/internal/watch"
@@ -473,56 +471,6 @@ func (t *tasks) wait() {
 	t.closed = true
 	t.mu.Unlock()
 	t.running.Wait()
-}
-
-// Version is the program's, as Status tells it.
-const Version = "0.1.0"
-
-// Status returns what this node knows of itself and the cluster, without asking
-// anyone.
-func (n *Node) Status() tenure.Status {
-	i := n.identity()
-	s := tenure.Status{ID: i.ID, Incarnation: i.Incarnation, ClusterID: i.ClusterID, Addr: n.Addr(), Version: Version, Role: n.role()}
-	if err := n.Err(); err != nil {
-		s.Err = err.Error()
-	} else if err := n.Ready(); err != nil {
-		s.WaitsFor = outcome.Reason(err)
-	}
-	s.AppliedIndex, s.Checksum = n.machine.Checksum()
-	_, s.LargestTTL = n.machine.Cluster()
-	s.Records, s.Held = n.machine.Len()
-	if seq := n.sequencer.Load(); seq != nil {
-		s.Waiting = seq.Waiting()
-	}
-	if r := n.raft.Load(); r != nil {
-		s.Term, s.CommitIndex = r.CurrentTerm(), r.CommitIndex()
-		s.Leader, s.LeaderAddr = n.leader()
-		s.Members = n.listed(n.latest())
-	}
-	return s
-}
-
-func (n *Node) role() string {
-	r := n.raft.Load()
-	switch {
-	case n.identity().Removed:
-		return tenure.RoleRemoved
-	case n.Err() != nil:
-		return tenure.RoleStopped
-	case r == nil && n.joins.Load():
-		return tenure.RoleJoining
-	case r == nil:
-		return tenure.RoleBootstrapping
-	}
-	switch r.State() {
-	case raft.Leader:
-		return tenure.RoleLeader
-	case raft.Candidate:
-		return tenure.RoleCandidate
-	case raft.Follower:
-		return tenure.RoleFollower
-	}
-	return tenure.RoleStopped
 }
 
 // The seams through which a node reaches the world. With [tenure.Clock] they

@@ -1,0 +1,106 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"example.com/tenure/internal/wire"
+)
+
+// compareInterval is how often a node compares its state with the others'.
+const compareInterval = time.Second
+
+// stateAt answers another node that compares states.
+func (n *Node) stateAt(index uint64) *wire.State {
+	applied, checksum := n.machine.Checksum()
+	s := &wire.State{Applied: applied, Index: applied, Checksum: checksum, Version: Version}
+	if at, ok := n.machine.ChecksumAt(index); ok {
+		s.Index, s.Checksum = index, at
+	}
+	return s
+}
+
+// compareStates notices that this node's state differs from the others' at an
+// equal index. That can't be unless memory, a disk or the program is broken;
+// then the node stops.
+func (n *Node) compareStates() {
+	var noLeader outage
+	for n.ctx.Err() == nil {
+		pause(n.ctx, compareInterval)
+		if n.ctx.Err() != nil {
+			return
+		}
+		leader, _ := n.leader()
+		noLeader.note(n.log, n.cfg.Clock.Now(), leader == "", "a leader", "missing")
+		same, differ, leaderDiffers := n.poll()
+		majority := (n.voters() + 2) / 2
+		// Where more agree with this node than not, the other one is wrong and
+		// will notice. A node that only knows that its leader differs stops.
+		if differ >= majority || leaderDiffers && same+1 < majority {
+			index, checksum := n.machine.Checksum()
+			n.fail(fmt.Errorf("invariant violated: the state of this node differs from that of %d others at an equal log index (now at index %d, checksum %016x): "+
+				"its data can't be trusted; remove this node, empty its data folder and let it join anew", differ, index, checksum))
+			return
+		}
+	}
+}
+
+// poll asks every other node, and counts those that agree and those that
+// differ. A node that doesn't answer, or shares no index, is neither.
+func (n *Node) poll() (same, differ int, leaderDiffers bool) {
+	ctx, cancel := context.WithTimeout(n.ctx, compareInterval)
+	defer cancel()
+	leader, _ := n.leader()
+	var asked sync.WaitGroup
+	var mu sync.Mutex // of the results
+	for _, s := range n.latest().Servers {
+		id, _ := splitServerID(s.ID)
+		if id == n.cfg.ID {
+			continue
+		}
+		asked.Go(func() {
+			equal, known := n.compareWith(ctx, s)
+			if peer := n.figures.peer(id); n.ctx.Err() == nil {
+				peer.outage.note(n.log, n.cfg.Clock.Now(), peer.seen.Load() == nil, id, "unreachable", "addr", string(s.Address))
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			switch {
+			case !known || s.Suffrage != raft.Voter:
+			case equal:
+				same++
+			default:
+				differ++
+				leaderDiffers = leaderDiffers || id == leader
+				n.log.Error("this node's state differs from another's at an equal log index", "node", id)
+			}
+		})
+	}
+	asked.Wait()
+	return same, differ, leaderDiffers
+}
+
+func (n *Node) compareWith(ctx context.Context, s raft.Server) (equal, known bool) {
+	id, _ := splitServerID(s.ID)
+	figures := n.figures.peer(id)
+	conn, peer, err := n.conns.Get(ctx, string(s.Address))
+	if err != nil {
+		figures.answered(nil, err, 0)
+		return false, false
+	}
+	index, _ := n.machine.Checksum()
+	var theirs wire.State
+	committed, asked := n.raft.Load().CommitIndex(), time.Now()
+	err = conn.Ask(ctx, wire.OpState, 0, index, &theirs)
+	figures.answered(&peerSeen{theirs.Version, committed - min(committed, theirs.Applied)}, err, time.Since(asked))
+	if err != nil {
+		return false, false
+	}
+	n.contacts.heard(peer)
+	ours, known := n.machine.ChecksumAt(theirs.Index)
+	return ours == theirs.Checksum, known && theirs.Index > 0
+}

@@ -1,0 +1,253 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+
+	"example.com/tenure"
+	"example.com/tenure/auth"
+	"example.com/tenure/fsm"
+	"example.com/tenure/internal/leader"
+	"example.com/tenure/internal/route"
+	"example.com/tenure/internal/wire"
+)
+
+// handler answers the operations of the framed protocol: from clients, and from
+// other nodes that pass on what they were asked.
+type handler struct {
+	node *Node
+	conn net.Conn
+	role auth.Role // of the other end
+	// client says that the other end is no node, and keeps that it holds leases, as
+	// the port knows.
+	client, keeps bool
+}
+
+// roles are what the operations take. Those that are not here are for nodes.
+var roles = map[byte]auth.Role{
+	wire.OpConfigure: auth.Admin, wire.OpJoin: auth.Admin, wire.OpRemove: auth.Admin, wire.OpTransfer: auth.Admin,
+	wire.OpLease: auth.Lease, wire.OpGet: auth.Read, wire.OpMembers: auth.Read, wire.OpList: auth.Read, wire.OpFollow: auth.Read,
+}
+
+func (h *handler) Handle(req *wire.Request) {
+	n := h.node
+	need, known := roles[req.Op]
+	if !known {
+		need = auth.Node
+	}
+	if h.role < need {
+		req.Reply(wire.AppendFailure(nil, &tenure.InvalidError{Field: "role", Value: h.role.String(), Bound: fmt.Sprintf("%v or more for this operation", need)}))
+		return
+	}
+	switch req.Op {
+	case wire.OpLease:
+		h.serveLease(req)
+	case wire.OpReadIndex:
+		n.serveReadIndex(req)
+	case wire.OpGet:
+		serve(n, req, inTurn(h, n.reads, func(ctx context.Context, key string) (any, error) { return n.get(ctx, key, hops(req)) }))
+	case wire.OpList:
+		list := inTurn(h, n.listings, func(ctx context.Context, l tenure.Listing) (any, error) {
+			page, err := n.listFor(ctx, l)
+			return encoded(wire.AppendPage(nil, &page)), err
+		})
+		serve(n, req, func(ctx context.Context, l tenure.Listing) (any, error) {
+			if err := l.Validate(); err != nil { // what can't be need not wait for its turn
+				return nil, err
+			}
+			return list(ctx, l)
+		})
+	case wire.OpFollow:
+		if !affordable(req, req.Linger()) {
+			return
+		}
+		serve(n, req, func(ctx context.Context, ask wire.Follow) (any, error) { return n.watchFor(ctx, &ask) })
+	case wire.OpMembers:
+		serve(n, req, func(ctx context.Context, _ struct{}) (any, error) { return n.members(ctx, hops(req)) })
+	case wire.OpJoin:
+		serve(n, req, func(ctx context.Context, ask wire.Join) (any, error) { return nil, n.join(ctx, &ask, hops(req)) })
+	case wire.OpConfigure:
+		serve(n, req, func(ctx context.Context, c tenure.ClusterChange) (any, error) {
+			return nil, n.configure(ctx, c, hops(req))
+		})
+	case wire.OpRemove:
+		serve(n, req, func(ctx context.Context, id string) (any, error) { return nil, n.remove(ctx, id, hops(req)) })
+	case wire.OpTransfer:
+		serve(n, req, func(ctx context.Context, id string) (any, error) { return nil, n.transfer(ctx, id, hops(req)) })
+	default:
+		n.servePeer(req)
+	}
+}
+
+// hops is how many times a request may still be passed on: once, and never
+// again.
+func hops(req *wire.Request) int {
+	if req.Flags&wire.FlagForwarded != 0 {
+		return 0
+	}
+	return 1
+}
+
+// An encoded answer goes over the wire as it is.
+type encoded []byte
+
+// serve decodes what an operation takes and answers it on a goroutine of its
+// own, for as long as the caller waits.
+func serve[Ask any](n *Node, req *wire.Request, f func(ctx context.Context, ask Ask) (any, error)) {
+	var ask Ask
+	if err := wire.DecodeMessage(req.Payload, &ask); err != nil {
+		req.Reply(wire.AppendFailure(nil, malformed(err)))
+		return
+	}
+	if !affordable(req, req.Spend(taskMemory)) {
+		return
+	}
+	n.background.start(func() {
+		ctx, cancel := n.bound(req.Context())
+		defer cancel()
+		answer, err := f(ctx, ask)
+		var notLeader *wire.NotLeader
+		switch {
+		case errors.As(err, &notLeader):
+			req.Reply(wire.AppendFailure(nil, notLeader))
+			return
+		case err != nil:
+			req.Reply(wire.AppendFailure(nil, asUnavailable(err)))
+			return
+		}
+		if p, ok := answer.(encoded); ok {
+			req.Reply(p)
+			return
+		}
+		req.Reply(wire.AppendAnswer(nil, answer))
+	})
+}
+
+// mostReads is how many reads of clients over the framed protocol are under way at a
+// time. The others sleep. Whoever asks without waiting for the answers would have thousands of
+// goroutines ready to run else, and Raft and the renewals of others would stand
+// behind all of them, at every step. Listings have fewer turns, and their own: one takes
+// as long as thousands of the others.
+const (
+	mostReads    = 256
+	mostListings = 16
+)
+
+// inTurn has f wait until there are fewer reads than that. What another node passes
+// on had its turn there: two nodes must not wait for each other.
+func inTurn[Ask any](h *handler, turns chan struct{}, f func(context.Context, Ask) (any, error)) func(context.Context, Ask) (any, error) {
+	if !h.client {
+		return f
+	}
+	return func(ctx context.Context, ask Ask) (any, error) {
+		select {
+		case turns <- struct{}{}:
+			defer func() { <-turns }()
+			return f(ctx, ask)
+		case <-ctx.Done():
+			return nil, &tenure.UnavailableError{Reason: fmt.Sprintf("this node works on at most %d reads of a kind at a time, and others came first: ask for less at once, or again later", cap(turns)), Err: ctx.Err()}
+		}
+	}
+}
+
+// affordable refuses a request for which there is no memory, as Spend or Linger say.
+func affordable(req *wire.Request, err error) bool {
+	if err != nil {
+		req.Reply(wire.AppendFailure(nil, &tenure.UnavailableError{Reason: err.Error()}))
+	}
+	return err == nil
+}
+
+func malformed(err error) error {
+	return &tenure.InvalidError{Field: "request", Value: err.Error(), Bound: "well formed"}
+}
+
+// serveLease proposes a batch if this node leads, and passes it on if it may.
+// It starts no goroutine on the leader.
+func (h *handler) serveLease(req *wire.Request) {
+	n := h.node
+	first, count, waiting, err := wire.PeekLeaseRequest(req.Payload)
+	if err != nil {
+		req.Reply(wire.AppendFailure(nil, malformed(err)))
+		return
+	}
+	if first.Kind != fsm.Acquire {
+		held := n.machine.Holds(first.Owner)
+		req.Reserve(first.Owner, held*leaseMemory)
+		if keeps := held > 0; keeps != h.keeps {
+			h.keeps = keeps
+			n.port.Keep(h.conn, keeps)
+		}
+	}
+	// What waits has memory of its own, and must not need it twice.
+	if waiting && !affordable(req, req.Linger()) || !affordable(req, req.Spend(count*commandMemory)) {
+		return
+	}
+	commands, waits, err := wire.DecodeLeaseRequest(req.Payload)
+	if err != nil {
+		req.Reply(wire.AppendFailure(nil, malformed(err)))
+		return
+	}
+	b := route.Batch{Commands: commands, Waits: waits}
+	if b.Mixed() {
+		req.Reply(wire.AppendFailure(nil, malformed(errors.New("acquires together with other commands"))))
+		return
+	}
+	if s := n.sequencer.Load(); s != nil {
+		n.proposeLease(req, b, s)
+		return
+	}
+	if hops(req) == 0 {
+		req.Reply(wire.AppendFailure(nil, n.notLeader()))
+		return
+	}
+	n.background.start(func() { n.passOn(req, b) })
+}
+
+// proposeLease answers a batch from this node's own log.
+func (n *Node) proposeLease(req *wire.Request, b route.Batch, s *leader.Sequencer) {
+	if b.Check(n.askableTTL()) != nil {
+		n.background.start(func() { n.passOn(req, b) }) // the router answers the invalid ones
+		return
+	}
+	ask := &leader.Request{Commands: b.Commands, Waits: b.Waits, Done: func(r *leader.Request) {
+		req.Reply(wire.AppendLeaseAnswer(nil, b.Commands, r.Results))
+	}}
+	submit(req, s, ask)
+}
+
+// submit has the sequencer answer a request, for as long as its caller waits.
+func submit(req *wire.Request, s *leader.Sequencer, ask *leader.Request) {
+	if err := s.Submit(ask); err != nil {
+		req.Reply(wire.AppendFailure(nil, err))
+		return
+	}
+	req.OnEnd(func() { s.End(ask, context.Canceled) })
+}
+
+// passOn makes one attempt at the leader on behalf of another's caller, which
+// decides itself whether to make another one.
+func (n *Node) passOn(req *wire.Request, b route.Batch) {
+	ctx, cancel := n.bound(req.Context())
+	defer cancel()
+	results := n.router.Once(ctx, b)
+	req.Reply(wire.AppendLeaseAnswer(nil, b.Commands, results))
+}
+
+func (n *Node) serveReadIndex(req *wire.Request) {
+	s := n.sequencer.Load()
+	if s == nil {
+		req.Reply(wire.AppendFailure(nil, n.notLeader()))
+		return
+	}
+	ask := &leader.Request{Done: func(r *leader.Request) {
+		if r.Err != nil {
+			req.Reply(wire.AppendFailure(nil, r.Err))
+			return
+		}
+		req.Reply(wire.AppendAnswer(nil, r.Index))
+	}}
+	submit(req, s, ask)
+}

@@ -1,0 +1,143 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"example.com/tenure/node/internal/port"
+	"example.com/tenure/node/internal/storage"
+)
+
+// raftConfig returns the settings of hashicorp/raft; docs/raft.md says why each
+// is what it is.
+func (n *Node) raftConfig() *raft.Config {
+	c := raft.DefaultConfig()
+	c.LocalID = n.identity().serverID()
+	c.HeartbeatTimeout = n.cfg.ElectionTimeout
+	c.ElectionTimeout = n.cfg.ElectionTimeout
+	c.LeaderLeaseTimeout = n.cfg.ElectionTimeout
+	c.CommitTimeout = min(50*time.Millisecond, n.cfg.ElectionTimeout/10)
+	c.MaxAppendEntries = 32 // an entry is a whole batch, of up to 128 KiB
+	c.ShutdownOnRemove = false
+	c.SnapshotInterval = snapshotInterval
+	c.SnapshotThreshold = n.cfg.SnapshotThreshold
+	// One entry is in flight, so this is always far more than is uncommitted.
+	c.TrailingLogs = max(minTrailingLogs, n.cfg.SnapshotThreshold/2)
+	c.NoLegacyTelemetry = true
+	c.Logger = n.raftLog("raft")
+	return c
+}
+
+const (
+	snapshotInterval = time.Second // to see whether one is due
+	minTrailingLogs  = 64
+)
+
+// participate starts Raft, once. The identity on the disk holds the cluster id.
+func (n *Node) participate(ctx context.Context) error {
+	n.changing.Lock()
+	defer n.changing.Unlock()
+	if n.raft.Load() != nil || n.ctx.Err() != nil {
+		return n.Err()
+	}
+	n.transport = n.openTransport()
+	stores := n.guard.ForRaft()
+	config := n.raftConfig()
+	var r *raft.Raft
+	var failed error
+	started := storage.Go(func() {
+		if failed = n.writeConfiguration(config, stores); failed == nil {
+			r, failed = n.newRaft(config, stores)
+		}
+	})
+	select {
+	case err := <-started:
+		if err = errors.Join(err, failed, n.Err()); err != nil {
+			go shutLate(n.transport, nil, &r)
+			return fmt.Errorf("starting Raft: %w", err)
+		}
+	case <-n.ctx.Done():
+		go shutLate(n.transport, started, &r)
+		return fmt.Errorf("starting Raft: %w", n.Err())
+	case <-ctx.Done():
+		go shutLate(n.transport, started, &r)
+		return fmt.Errorf("starting Raft: %w", ctx.Err())
+	}
+	n.raft.Store(r)
+	n.waiting.set("no leader is known: the voters are electing, or no majority of them is up and connected")
+	close(n.member)
+	n.background.start(func() { n.follow(n.ctx, r) })
+	n.background.start(func() { n.watchLeader(r) })
+	n.background.start(func() { n.boundLog(r) })
+	n.background.start(n.learnAges)
+	n.background.start(n.compareStates)
+	n.background.start(n.watchMembership)
+	n.background.start(n.announce)
+	return nil
+}
+
+// cachedEntries is how many of the newest entries are kept in memory: what is
+// about to be sent to the followers and to be applied, of up to 128 KiB each.
+const cachedEntries = 32
+
+// newRaft starts Raft over the stores, which it would otherwise ask for every
+// entry that it has just stored: once for each follower and once to apply it.
+func (n *Node) newRaft(config *raft.Config, stores storage.Stores) (*raft.Raft, error) {
+	log, err := raft.NewLogCache(cachedEntries, stores.Log)
+	if err != nil {
+		return nil, err
+	}
+	return raft.NewRaft(config, replica{n}, log, stores.Stable, stores.Snapshots, n.transport)
+}
+
+// shutLate ends a start of Raft that failed, or that nobody waits for any more:
+// the closed storage ends one that is still under way.
+func shutLate(t *port.Transport, started <-chan error, r **raft.Raft) {
+	if started != nil {
+		<-started
+	}
+	if *r != nil {
+		(*r).Shutdown()
+	}
+	_ = t.Close()
+}
+
+// writeConfiguration writes Raft's first configuration on a first member, unless an earlier
+// start did.
+func (n *Node) writeConfiguration(config *raft.Config, stores storage.Stores) error {
+	promise := n.identity().Promise
+	if !promise.Stands {
+		return nil
+	}
+	var first raft.Configuration // the same on all first members
+	for _, f := range promise.Cluster.Members {
+		first.Servers = append(first.Servers, raft.Server{Suffrage: raft.Voter, ID: serverID(f.ID, f.Incarnation), Address: raft.ServerAddress(f.Addr)})
+	}
+	has, err := raft.HasExistingState(stores.Log, stores.Stable, stores.Snapshots)
+	if err != nil {
+		return err
+	}
+	if !has {
+		return raft.BootstrapCluster(config, stores.Log, stores.Stable, stores.Snapshots, n.transport, first)
+	}
+	return completeBootstrap(stores, first)
+}
+
+// completeBootstrap writes the first entry of the log if a crash came between
+// the first term, which BootstrapCluster writes before it, and the entry. In
+// that state nothing was ever sent or voted for.
+func completeBootstrap(stores storage.Stores, first raft.Configuration) error {
+	last, err := stores.Log.LastIndex()
+	if err != nil || last > 0 {
+		return err
+	}
+	snapshots, err := stores.Snapshots.List()
+	if err != nil || len(snapshots) > 0 {
+		return err
+	}
+	return stores.Log.StoreLog(&raft.Log{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(first)})
+}

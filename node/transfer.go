@@ -1,0 +1,116 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"example.com/tenure"
+	"example.com/tenure/internal/wire"
+)
+
+// Transfer hands leadership to the voter with that id, or to any if id is
+// empty. It blocks until the node that led knows that this voter leads, or ctx
+// ends. A voter that is down or lacks entries is waited for, 3 s at most. If another
+// one leads instead, the error is an [*tenure.UnavailableError] that names it. If the
+// voter leads already, it is enough that a log entry confirms it.
+func (n *Node) Transfer(ctx context.Context, id string) error { return n.transfer(ctx, id, 1) }
+
+// transfer judges only what a log entry confirmed: a deposed leader that has not
+// noticed would call itself the leader, and may have old members.
+func (n *Node) transfer(ctx context.Context, id string, hops int) error {
+	return n.atLeader(ctx, hops, wire.OpTransfer, id, nil, func(ctx context.Context, r *raft.Raft) error {
+		asked := time.Now()
+		_, c, err := n.confirmedMembers(ctx, r)
+		if err != nil {
+			return err
+		}
+		server, voters := find(c, id)
+		switch {
+		case id == n.cfg.ID:
+			return nil
+		case id == "" && voters < 2:
+			return &tenure.UnavailableError{Reason: "there is no other voter that could lead"}
+		case id != "" && (server.ID == "" || server.Suffrage != raft.Voter):
+			return &tenure.InvalidError{Field: "id", Value: fmt.Sprintf("%q", id), Bound: "the id of a voter"}
+		}
+		heir, err := n.awaitHeir(ctx, c, id, asked)
+		if err != nil {
+			return err
+		}
+		r.LeadershipTransferToServer(heir.ID, heir.Address)
+		return n.awaitTransfer(ctx, id)
+	})
+}
+
+// awaitHeir waits until the voter with that id, or any other if it is empty, has shown
+// since a moment that it is there and lacks no entry. Raft would begin a transfer to one
+// that is gone, too, and the second of them would never end: hashicorp/raft#696.
+func (n *Node) awaitHeir(ctx context.Context, c raft.Configuration, id string, since time.Time) (raft.Server, error) {
+	ctx, cancel := context.WithTimeout(ctx, heirPatience)
+	defer cancel()
+	for {
+		heir, current := n.heir(c, id)
+		switch {
+		case current.After(since):
+			return heir, nil
+		case n.sequencer.Load() == nil:
+			return raft.Server{}, n.notLeader()
+		}
+		pause(ctx, readyPoll)
+		if err := ctx.Err(); err != nil {
+			return raft.Server{}, &tenure.UnavailableError{Reason: fmt.Sprintf("%s can't lead now: no entries reach it, or it lacks some", cmp.Or(id, "any other voter")), Err: err}
+		}
+	}
+}
+
+// heirPatience is less than commands wait by default, so that they hear the reason.
+const heirPatience = 3 * time.Second
+
+// heir returns the voter with that id, or if it is empty the one of all others that was
+// the last to show that it lacks no entry, and when it did.
+func (n *Node) heir(c raft.Configuration, id string) (heir raft.Server, current time.Time) {
+	for _, s := range c.Servers {
+		of, _ := splitServerID(s.ID)
+		at := n.transport.Current(s.ID)
+		if s.Suffrage == raft.Voter && of != n.cfg.ID && (id == "" || id == of) && !at.Before(current) {
+			heir, current = s, at
+		}
+	}
+	return heir, current
+}
+
+// transferTimeouts is how many election timeouts a transfer may take: Raft gives
+// the other node one to catch up and one to be elected.
+const transferTimeouts = 3
+
+// awaitTransfer waits for a transfer to the node with that id, or to any if it is
+// empty, by who leads, not by its future: Raft never answers that if its main
+// loop stands in a broken disk, whoever waits for it is left behind, and it calls
+// any loss of leadership a success.
+func (n *Node) awaitTransfer(ctx context.Context, want string) error {
+	patience := transferTimeouts * n.cfg.ElectionTimeout
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	for {
+		switch id, _ := n.leader(); {
+		case id == "" || id == n.cfg.ID: // not yet
+		case want == "" || id == want:
+			return nil
+		default:
+			return &tenure.UnavailableError{MaybeApplied: true, Reason: fmt.Sprintf("leadership went to %s, not to %s: transfer it again", id, want)}
+		}
+		select {
+		case <-n.ctx.Done():
+			return &tenure.UnavailableError{MaybeApplied: true, Reason: "leadership was not handed over", Err: n.Err()}
+		default:
+		}
+		pause(ctx, readyPoll)
+		if err := ctx.Err(); err != nil {
+			return &tenure.UnavailableError{MaybeApplied: true, Reason: fmt.Sprintf("no other node took the leadership within %v", patience), Err: err}
+		}
+	}
+}
