@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"net"
+	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -74,6 +75,17 @@ type Config struct {
 	// DefaultSnapshotThreshold. Large entries lead to one sooner: the log is
 	// kept to some tens of megabytes.
 	SnapshotThreshold uint64
+
+	// HistoryBytes limits the ownership history that the node keeps in Dir. Zero is
+	// 64 MiB; a negative value disables history. Without Dir, the node keeps at most
+	// 1 MiB in memory.
+	HistoryBytes int64
+	// HTTPHosts lists additional Host header names that the HTTP API accepts over
+	// loopback connections, for a reverse proxy on the same machine.
+	HTTPHosts []string
+	// Debug, if not nil, serves GET requests under /debug/ to admins, for example
+	// with net/http/pprof.
+	Debug http.Handler
 
 	// Logger is where the node and Raft log; nil is nowhere. One that blocks
 	// loses lines, and stops nothing.
