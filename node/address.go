@@ -63,57 +63,41 @@ func (c *contacts) last(server raft.ServerID) contact {
 const manyContacts = 1 << 10
 
 // greeted notes who says hello.
-func (n *Node) greeted(peer wire.Hello) {
+func (m *membership) greeted(peer wire.Hello) {
 	if peer.NodeID == "" {
 		return
 	}
-	n.contacts.heard(peer)
+	m.contacts.heard(peer)
 	select {
-	case <-n.opened:
+	case <-m.opened:
 	default:
 		return // it does not know yet where it is itself
 	}
-	if self := n.identity(); peer.NodeID == self.ID && peer.Incarnation == self.Incarnation && peer.Addr != n.Addr() {
-		n.log.Error("another process was started with a copy of this node's data folder: stop it for good", "addr", peer.Addr)
+	if self := m.node.identity(); peer.NodeID == self.ID && peer.Incarnation == self.Incarnation && peer.Addr != m.node.Addr() {
+		m.log.Error("another process was started with a copy of this node's data folder: stop it for good", "addr", peer.Addr)
 	}
 }
 
 // silenceOf is for how long this node has not heard of a server, as far as it
 // can tell: not for longer than it runs.
-func (n *Node) silenceOf(server raft.ServerID) time.Duration {
-	return min(time.Since(n.started), time.Since(n.contacts.last(server).at))
+func (m *membership) silenceOf(server raft.ServerID) time.Duration {
+	return min(time.Since(m.started), time.Since(m.contacts.last(server).at))
 }
 
 // nowhere follows the id of a member in the address of one that has moved, until
 // it tells where it is.
 const nowhere = ".moved.invalid:1"
 
-// vacate has the configuration forget the address of a member other than id,
-// since it is known that id listens there now: Raft takes no address twice, and
-// two members may have changed theirs for each other's. The other member tells
-// where it is as soon as it finds out.
-func (n *Node) vacate(ctx context.Context, r *raft.Raft, id, addr string) error {
-	return n.alter(ctx, func(c raft.Configuration) (raft.IndexFuture, error) {
-		for _, s := range c.Servers {
-			if of, _ := splitServerID(s.ID); of != id && string(s.Address) == addr {
-				n.log.Warn("a member is not at its address any more, another one is", "member", of, "addr", addr, "other", id)
-				return r.AddNonvoter(s.ID, raft.ServerAddress(of+nowhere), 0, remaining(ctx)), nil // a voter keeps its vote
-			}
-		}
-		return nil, nil
-	})
-}
-
 // find says where a server of Raft's configuration may be: where that has it, and
 // else where it was last heard of. The order matters to a node whose data folder
 // was copied: nobody turns to the copy while the original is there.
-func (n *Node) find(server raft.ServerID) (id, incarnation string, addrs []string) {
-	for _, s := range n.latest().Servers {
+func (m *membership) find(server raft.ServerID) (id, incarnation string, addrs []string) {
+	for _, s := range m.node.latest().Servers {
 		if s.ID == server && !strings.HasSuffix(string(s.Address), nowhere) {
 			addrs = append(addrs, string(s.Address))
 		}
 	}
-	if heard := n.contacts.last(server).addr; heard != "" && !slices.Contains(addrs, heard) {
+	if heard := m.contacts.last(server).addr; heard != "" && !slices.Contains(addrs, heard) {
 		addrs = append(addrs, heard)
 	}
 	id, incarnation = splitServerID(server)
@@ -121,10 +105,10 @@ func (n *Node) find(server raft.ServerID) (id, incarnation string, addrs []strin
 }
 
 // places are all addresses at which a member may be, as far as this node knows.
-func (n *Node) places() []string {
+func (m *membership) places() []string {
 	var addrs []string
-	for _, s := range n.latest().Servers {
-		_, _, of := n.find(s.ID)
+	for _, s := range m.node.latest().Servers {
+		_, _, of := m.find(s.ID)
 		addrs = append(addrs, of...)
 	}
 	return addrs
@@ -135,12 +119,12 @@ const manyPlaces = 1 << 10
 
 // meet looks for the other members wherever one may be, and wherever those that
 // answer know of another one.
-func (n *Node) meet() {
-	ctx, cancel := context.WithTimeout(n.ctx, surveyTimeout)
+func (m *membership) meet() {
+	ctx, cancel := context.WithTimeout(m.ctx, surveyTimeout)
 	defer cancel()
 	var visits sync.WaitGroup
 	var mu sync.Mutex
-	seen := map[string]bool{n.Addr(): true}
+	seen := map[string]bool{m.node.Addr(): true}
 	listed := "" // where the configuration has this node
 	var visit func(addrs []string)
 	visit = func(addrs []string) {
@@ -152,34 +136,34 @@ func (n *Node) meet() {
 			}
 			seen[addr] = true
 			visits.Go(func() {
-				who, err := n.lookAt(ctx, addr)
+				who, err := m.lookAt(ctx, addr)
 				switch {
 				case err != nil:
-				case addr == listed && n.copied(who):
-					n.fail(fmt.Errorf("at %s %w", addr, errCopied))
+				case addr == listed && m.copied(who):
+					m.node.fail(fmt.Errorf("at %s %w", addr, errCopied))
 				default:
 					visit(who.Places)
 				}
 			})
 		}
 	}
-	for _, s := range n.latest().Servers {
-		if s.ID == n.identity().serverID() {
+	for _, s := range m.node.latest().Servers {
+		if s.ID == m.node.identity().serverID() {
 			listed = string(s.Address)
 		}
 	}
-	visit(append(n.places(), n.cfg.addrs()...))
+	visit(append(m.places(), m.cfg.addrs()...))
 	visits.Wait()
 }
 
 // lookAt asks who is at an address, and notes it.
-func (n *Node) lookAt(ctx context.Context, addr string) (*wire.Identity, error) {
+func (m *membership) lookAt(ctx context.Context, addr string) (*wire.Identity, error) {
 	if strings.HasSuffix(addr, nowhere) {
 		return nil, errors.New("nobody is there") // and no name server need be asked
 	}
 	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
 	defer cancel()
-	conn, peer, err := n.conns.Get(ctx, addr)
+	conn, peer, err := m.conns.Get(ctx, addr)
 	if err != nil {
 		return nil, err
 	}
@@ -187,7 +171,7 @@ func (n *Node) lookAt(ctx context.Context, addr string) (*wire.Identity, error) 
 	if err := conn.Ask(ctx, wire.OpIdentify, 0, nil, who); err != nil {
 		return nil, err
 	}
-	n.contacts.heard(peer)
+	m.contacts.heard(peer)
 	return who, nil
 }
 
@@ -197,27 +181,27 @@ var errCopied = errors.New("another process runs with a copy of this node's data
 
 // copied says that another process has this node's data. Two of them would vote
 // in one name. The one at the address that the cluster has may go on.
-func (n *Node) copied(who *wire.Identity) bool {
-	self := n.identity()
-	return who.Process != n.process && who.ID == self.ID && who.Incarnation == self.Incarnation
+func (m *membership) copied(who *wire.Identity) bool {
+	self := m.node.identity()
+	return who.Process != m.process && who.ID == self.ID && who.Incarnation == self.Incarnation
 }
 
 // checkCopied refuses to start beside the process of which this one has the data,
 // if that is where the cluster last knew the node, or, of a restored cluster that knows
 // nobody's address yet, where the config names one.
-func (n *Node) checkCopied(ctx context.Context, last string) error {
+func (m *membership) checkCopied(ctx context.Context, last string) error {
 	places := []string{last}
 	if last == restoredAddr {
-		places = n.cfg.addrs()
+		places = m.cfg.addrs()
 	}
 	found := make([]error, len(places)+1)
 	var visits sync.WaitGroup
 	for i, addr := range places {
-		if addr == "" || addr == n.Addr() {
+		if addr == "" || addr == m.node.Addr() {
 			continue
 		}
 		visits.Go(func() {
-			if who, err := n.lookAt(ctx, addr); err == nil && n.copied(who) {
+			if who, err := m.lookAt(ctx, addr); err == nil && m.copied(who) {
 				found[i] = fmt.Errorf("at %s %w", addr, errCopied)
 			}
 		})
@@ -229,20 +213,20 @@ func (n *Node) checkCopied(ctx context.Context, last string) error {
 
 // announce sees to it that the others find this node, at its start and whenever
 // no leader does.
-func (n *Node) announce() {
+func (m *membership) announce() {
 	missing := 0
-	for known := false; n.ctx.Err() == nil; pause(n.ctx, bootstrapPoll) {
-		if silence := n.silence(); silence < 0 || silence >= compareInterval {
+	for known := false; m.ctx.Err() == nil; pause(m.ctx, bootstrapPoll) {
+		if silence := m.node.silence(); silence < 0 || silence >= compareInterval {
 			known = false
-			n.meet()
+			m.meet()
 			continue
 		}
 		if known {
 			continue
 		}
 		var err error
-		if known, err = n.tellAddress(&missing); err != nil {
-			n.log.Debug("the cluster has not confirmed this node's address", "error", err)
+		if known, err = m.tellAddress(&missing); err != nil {
+			m.log.Debug("the cluster has not confirmed this node's address", "error", err)
 		}
 	}
 }
@@ -257,42 +241,42 @@ const lookPatience = 3
 // node remembers: it may have moved twice, or have been stopped between telling
 // and noting that it did. Where the cluster has a name for the node, or an address
 // that leads to it, that stays.
-func (n *Node) tellAddress(missing *int) (known bool, err error) {
-	ctx, cancel := context.WithTimeout(n.ctx, admissionTimeout)
+func (m *membership) tellAddress(missing *int) (known bool, err error) {
+	ctx, cancel := context.WithTimeout(m.ctx, admissionTimeout)
 	defer cancel()
-	members, err := n.members(ctx, 1)
+	members, err := m.node.members(ctx, 1)
 	if err != nil {
 		return false, err
 	}
-	self, now := n.identity(), n.Addr()
-	i := slices.IndexFunc(members, func(m tenure.Member) bool { return m.ID == self.ID && m.Incarnation == self.Incarnation })
+	self, now := m.node.identity(), m.node.Addr()
+	i := slices.IndexFunc(members, func(o tenure.Member) bool { return o.ID == self.ID && o.Incarnation == self.Incarnation })
 	if i < 0 {
 		return false, errors.New("it is no member")
 	}
 	listed := members[i]
 	if listed.Addr == now {
 		if self.Addr != now {
-			_ = n.changeIdentity(func(i *identity) error { i.Addr = now; return nil })
+			_ = m.node.changeIdentity(func(i *identity) error { i.Addr = now; return nil })
 		}
 		return true, nil
 	}
-	who, err := n.lookAt(ctx, listed.Addr)
+	who, err := m.lookAt(ctx, listed.Addr)
 	switch {
-	case err == nil && who.Process == n.process:
+	case err == nil && who.Process == m.process:
 		return true, nil
-	case err == nil && n.copied(who):
+	case err == nil && m.copied(who):
 		err := fmt.Errorf("at %s %w", listed.Addr, errCopied)
-		n.fail(err)
+		m.node.fail(err)
 		return false, err
 	}
 	*missing++
 	if *missing < lookPatience && self.Addr != listed.Addr && !strings.HasSuffix(listed.Addr, nowhere) {
 		return false, fmt.Errorf("it has %s, where this node is not found", listed.Addr)
 	}
-	err = n.join(ctx, &wire.Join{ID: self.ID, Incarnation: self.Incarnation, Addr: now, Nonvoter: !listed.Voter}, 1)
+	err = m.node.join(ctx, &wire.Join{ID: self.ID, Incarnation: self.Incarnation, Addr: now, Nonvoter: !listed.Voter}, 1)
 	var refused *tenure.InvalidError
 	if errors.As(err, &refused) && refused.Field == doubledField { // the leader sees the other process, if this one doesn't
-		n.fail(fmt.Errorf("at %s %w", listed.Addr, errCopied))
+		m.node.fail(fmt.Errorf("at %s %w", listed.Addr, errCopied))
 	}
 	return false, err
 }

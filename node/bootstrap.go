@@ -12,8 +12,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/hashicorp/go-hclog"
-
 	"example.com/tenure"
 	"example.com/tenure/fsm"
 	"example.com/tenure/internal/bootstrap"
@@ -43,32 +41,32 @@ const (
 )
 
 // enter brings a node without a cluster into one.
-func (n *Node) enter() {
+func (m *membership) enter() {
 	var complete time.Time // since when all listed nodes are there
-	for n.ctx.Err() == nil && n.raft.Load() == nil {
-		reason := n.tryToEnter(&complete)
+	for m.ctx.Err() == nil && !m.node.participates() {
+		reason := m.tryToEnter(&complete)
 		if reason != nil {
-			n.waiting.set("%v", reason)
-			n.waiting.tell(n.log)
+			m.waiting.set("%v", reason)
+			m.waiting.tell(m.log)
 		}
-		pause(n.ctx, bootstrapPoll)
+		pause(m.ctx, bootstrapPoll)
 	}
-	if !n.identity().Promise.Stands {
-		n.seekAdmission()
+	if !m.node.identity().Promise.Stands {
+		m.seekAdmission()
 	}
 }
 
 // tryToEnter makes one attempt, and returns what the node waits for.
-func (n *Node) tryToEnter(complete *time.Time) error {
-	if peer := n.formerPeer.Load(); peer != nil && !slices.Contains(n.identity().Doors, peer.Addr) {
-		if err := n.changeIdentity(func(i *identity) error { i.Doors = append(slices.Clip(i.Doors), peer.Addr); return nil }); err != nil {
+func (m *membership) tryToEnter(complete *time.Time) error {
+	if peer := m.formerPeer.Load(); peer != nil && !slices.Contains(m.node.identity().Doors, peer.Addr) {
+		if err := m.node.changeIdentity(func(i *identity) error { i.Doors = append(slices.Clip(i.Doors), peer.Addr); return nil }); err != nil {
 			return err
 		}
 	}
-	named, missing := n.askNamed()
+	named, missing := m.askNamed()
 	for _, who := range named {
-		if c := who.Promise.Cluster; who.Promise.Stands && c.Has(n.cfg.ID, n.identity().Incarnation) {
-			return n.learn(c)
+		if c := who.Promise.Cluster; who.Promise.Stands && c.Has(m.cfg.ID, m.node.identity().Incarnation) {
+			return m.learn(c)
 		}
 	}
 	var refused error
@@ -76,22 +74,22 @@ func (n *Node) tryToEnter(complete *time.Time) error {
 		if who.ClusterID == "" {
 			continue
 		}
-		if refused = n.askAdmission(who.Addr); refused == nil {
+		if refused = m.askAdmission(who.Addr); refused == nil {
 			return nil
 		}
 	}
-	if len(n.identity().Doors) > 0 {
-		if err := n.askDoors(); err == nil || refused == nil {
+	if len(m.node.identity().Doors) > 0 {
+		if err := m.askDoors(); err == nil || refused == nil {
 			return err
 		}
 	}
 	if refused != nil {
 		return refused
 	}
-	if n.cfg.Join != "" {
-		return fmt.Errorf("this node is not a member yet: %s does not let it in: %s", n.cfg.Join, outcome.Reason(missing))
+	if m.cfg.Join != "" {
+		return fmt.Errorf("this node is not a member yet: %s does not let it in: %s", m.cfg.Join, outcome.Reason(missing))
 	}
-	place := n.place()
+	place := m.place()
 	switch {
 	case place < 0:
 		return fmt.Errorf("none of the listed nodes has a cluster yet that this one could join")
@@ -101,26 +99,26 @@ func (n *Node) tryToEnter(complete *time.Time) error {
 	case complete.IsZero():
 		*complete = time.Now()
 	}
-	if wait := n.raftTimeout() + bootstrapTimeouts*n.cfg.ElectionTimeout; time.Since(*complete) < wait+time.Duration(place)*bootstrapTurn {
+	if wait := m.cfg.raftTimeout() + bootstrapTimeouts*m.cfg.ElectionTimeout; time.Since(*complete) < wait+time.Duration(place)*bootstrapTurn {
 		return fmt.Errorf("all listed nodes are there and empty: they bootstrap a cluster unless one that had them calls within %v", wait)
 	}
-	if err := n.tryBootstrap(named); err != nil {
+	if err := m.tryBootstrap(named); err != nil {
 		return fmt.Errorf("the cluster is not bootstrapped: %w", err)
 	}
 	return nil
 }
 
 // askDoors asks the cluster that counts on this node to let it in.
-func (n *Node) askDoors() error {
+func (m *membership) askDoors() error {
 	var refused error
-	for _, addr := range n.identity().Doors {
-		who, err := n.lookAt(n.ctx, addr)
+	for _, addr := range m.node.identity().Doors {
+		who, err := m.lookAt(m.ctx, addr)
 		switch {
 		case err != nil:
 		case who.ClusterID == "": // it would have this node wait until it has one
 			err = errors.New("it has no cluster any more")
 		default:
-			err = n.askAdmission(addr)
+			err = m.askAdmission(addr)
 		}
 		if err == nil {
 			return nil
@@ -133,12 +131,12 @@ func (n *Node) askDoors() error {
 
 // askNamed asks the nodes that the config names who they are, as ask does. The error says
 // why this node has to wait if none of them has a cluster.
-func (n *Node) askNamed() ([]*wire.Identity, error) {
-	if n.cfg.Join == "" {
-		return n.ask(wire.OpIdentify, nil)
+func (m *membership) askNamed() ([]*wire.Identity, error) {
+	if m.cfg.Join == "" {
+		return m.ask(wire.OpIdentify, nil)
 	}
-	n.joins.Store(true)
-	who, err := n.lookAt(n.ctx, n.cfg.Join)
+	m.joins.Store(true)
+	who, err := m.lookAt(m.ctx, m.cfg.Join)
 	if err != nil {
 		return nil, err
 	}
@@ -147,18 +145,18 @@ func (n *Node) askNamed() ([]*wire.Identity, error) {
 
 // place is where this node is in the order of the listed ids, -1 if it is not
 // listed.
-func (n *Node) place() int {
-	ids := make([]string, len(n.cfg.Peers))
-	for i, p := range n.cfg.Peers {
+func (m *membership) place() int {
+	ids := make([]string, len(m.cfg.Peers))
+	for i, p := range m.cfg.Peers {
 		ids[i] = p.ID
 	}
 	slices.Sort(ids)
-	return slices.Index(ids, n.cfg.ID)
+	return slices.Index(ids, m.cfg.ID)
 }
 
 // alone reports whether the node lists itself alone. If such a node lost its data it would
 // ask nobody, and bootstrap a cluster. So there must be no other member beside it.
-func (n *Node) alone() bool { return len(n.cfg.Peers) == 1 && n.place() == 0 }
+func (m *membership) alone() bool { return len(m.cfg.Peers) == 1 && m.place() == 0 }
 
 // errAlone is why a node that lists itself alone is in no cluster with others.
 func errAlone(id string) error {
@@ -167,9 +165,9 @@ func errAlone(id string) error {
 }
 
 // listHash is the same on nodes that have the same list of peers.
-func (n *Node) listHash() string {
-	list := make([]string, len(n.cfg.Peers))
-	for i, p := range n.cfg.Peers {
+func (m *membership) listHash() string {
+	list := make([]string, len(m.cfg.Peers))
+	for i, p := range m.cfg.Peers {
 		list[i] = p.ID + "=" + p.Addr
 	}
 	slices.Sort(list)
@@ -179,30 +177,30 @@ func (n *Node) listHash() string {
 
 // introduction is what this node says of itself to one that wants to bootstrap the
 // cluster or to let it in.
-func (n *Node) introduction() *wire.Identity {
-	i := n.identity()
-	return &wire.Identity{ID: i.ID, Incarnation: i.Incarnation, Process: n.process, Addr: n.Addr(), ClusterID: i.ClusterID,
-		Version: fsm.FormatVersion, List: n.listHash(), Alone: n.alone(), Promise: i.Promise, Places: n.places()}
+func (m *membership) introduction() *wire.Identity {
+	i := m.node.identity()
+	return &wire.Identity{ID: i.ID, Incarnation: i.Incarnation, Process: m.process, Addr: m.node.Addr(), ClusterID: i.ClusterID,
+		Version: fsm.FormatVersion, List: m.listHash(), Alone: m.alone(), Promise: i.Promise, Places: m.places()}
 }
 
 // ask asks all listed nodes at once who they are, this one included, at the addresses
 // where the others look for it: another process may have its name. It returns
 // the answers, and an error that names the nodes of which something is wrong.
-func (n *Node) ask(op byte, request any) ([]*wire.Identity, error) {
-	ctx, cancel := context.WithTimeout(n.ctx, surveyTimeout)
+func (m *membership) ask(op byte, request any) ([]*wire.Identity, error) {
+	ctx, cancel := context.WithTimeout(m.ctx, surveyTimeout)
 	defer cancel()
-	answers := make([]*wire.Identity, len(n.cfg.Peers))
-	errs := make([]error, len(n.cfg.Peers))
+	answers := make([]*wire.Identity, len(m.cfg.Peers))
+	errs := make([]error, len(m.cfg.Peers))
 	var asked sync.WaitGroup
-	for i, p := range n.cfg.Peers {
+	for i, p := range m.cfg.Peers {
 		asked.Go(func() {
 			who := &wire.Identity{}
-			if err := n.conns.Ask(ctx, p.Addr, op, request, who); err != nil {
+			if err := m.conns.Ask(ctx, p.Addr, op, request, who); err != nil {
 				errs[i] = fmt.Errorf("%s at %s does not answer: %s", p.ID, p.Addr, outcome.Reason(err))
 				return
 			}
-			n.contacts.heard(wire.Hello{NodeID: who.ID, Incarnation: who.Incarnation, Addr: who.Addr})
-			answers[i], errs[i] = who, n.objection(p, who)
+			m.contacts.heard(wire.Hello{NodeID: who.ID, Incarnation: who.Incarnation, Addr: who.Addr})
+			answers[i], errs[i] = who, m.objection(p, who)
 		})
 	}
 	asked.Wait()
@@ -221,13 +219,13 @@ func (n *Node) ask(op byte, request any) ([]*wire.Identity, error) {
 
 // objection returns what stands against bootstrapping a cluster with the node that
 // answered at a listed address.
-func (n *Node) objection(p Peer, who *wire.Identity) error {
+func (m *membership) objection(p Peer, who *wire.Identity) error {
 	switch {
 	case who.ID != p.ID:
 		return fmt.Errorf("at %s is node %s, where %s is listed: correct the list", p.Addr, who.ID, p.ID)
-	case p.ID == n.cfg.ID && who.Process != n.process:
+	case p.ID == m.cfg.ID && who.Process != m.process:
 		return fmt.Errorf("two processes are called %s, this one and the one at %s: stop one of them, or give it another id", p.ID, p.Addr)
-	case who.List != n.listHash() && who.ClusterID == "":
+	case who.List != m.listHash() && who.ClusterID == "":
 		return fmt.Errorf("%s lists other peers than this node: give all nodes the same list", p.ID)
 	}
 	return nil
@@ -235,43 +233,43 @@ func (n *Node) objection(p Peer, who *wire.Identity) error {
 
 // tryBootstrap makes one attempt to bootstrap the cluster, or to complete what another one
 // began. All listed nodes have answered.
-func (n *Node) tryBootstrap(listed []*wire.Identity) error {
-	attempt := &wire.Attempt{Number: bootstrap.Number{Round: 1, By: n.process}, List: n.listHash()}
+func (m *membership) tryBootstrap(listed []*wire.Identity) error {
+	attempt := &wire.Attempt{Number: bootstrap.Number{Round: 1, By: m.process}, List: m.listHash()}
 	for _, who := range listed {
 		attempt.Number.Round = max(attempt.Number.Round, who.Promise.To.Round+1)
 	}
-	promised, err := n.ask(wire.OpPromise, attempt)
+	promised, err := m.ask(wire.OpPromise, attempt)
 	if err != nil {
 		return err
 	}
-	fresh := &bootstrap.Cluster{ID: newToken(), LargestTTL: n.cfg.LargestTTL, EpochBase: epochBase(time.Now()), Version: fsm.FormatVersion}
+	fresh := &bootstrap.Cluster{ID: newToken(), LargestTTL: m.cfg.LargestTTL, EpochBase: epochBase(time.Now()), Version: fsm.FormatVersion}
 	promises := make([]bootstrap.Promise, len(promised))
 	for i, who := range promised {
 		promises[i] = who.Promise
 		fresh.Version = min(fresh.Version, who.Version)
-		fresh.Members = append(fresh.Members, bootstrap.Member{ID: who.ID, Incarnation: who.Incarnation, Addr: n.cfg.Peers[i].Addr})
+		fresh.Members = append(fresh.Members, bootstrap.Member{ID: who.ID, Incarnation: who.Incarnation, Addr: m.cfg.Peers[i].Addr})
 	}
 	c := bootstrap.Propose(promises, fresh)
-	accepted, err := n.proposeCluster(&wire.Bootstrap{Number: attempt.Number, Cluster: *c})
+	accepted, err := m.proposeCluster(&wire.Bootstrap{Number: attempt.Number, Cluster: *c})
 	if accepted < c.Majority() {
 		return fmt.Errorf("%d of the %d nodes that began to bootstrap cluster %s agree, and it takes %d: %w; if their data is lost, empty the data folders of all listed nodes, which hold nothing yet",
 			accepted, len(c.Members), c.ID, c.Majority(), err)
 	}
-	n.log.Info("the cluster is bootstrapped", "cluster", c.ID, "nodes", len(c.Members), "epoch_base", c.EpochBase)
+	m.log.Info("the cluster is bootstrapped", "cluster", c.ID, "nodes", len(c.Members), "epoch_base", c.EpochBase)
 	// Whom this doesn't reach asks for it.
-	_, _ = n.proposeCluster(&wire.Bootstrap{Number: attempt.Number, Cluster: *c, Stands: true})
+	_, _ = m.proposeCluster(&wire.Bootstrap{Number: attempt.Number, Cluster: *c, Stands: true})
 	return nil
 }
 
 // proposeCluster sends a bootstrap to all its nodes, and returns how many took it
 // and why the others did not.
-func (n *Node) proposeCluster(f *wire.Bootstrap) (took int, err error) {
-	ctx, cancel := context.WithTimeout(n.ctx, surveyTimeout)
+func (m *membership) proposeCluster(f *wire.Bootstrap) (took int, err error) {
+	ctx, cancel := context.WithTimeout(m.ctx, surveyTimeout)
 	defer cancel()
 	answers := make(chan error, len(f.Cluster.Members))
 	for _, to := range f.Cluster.Members {
 		go func() {
-			err := n.conns.Ask(ctx, to.Addr, wire.OpBootstrap, f, nil)
+			err := m.conns.Ask(ctx, to.Addr, wire.OpBootstrap, f, nil)
 			if err != nil {
 				err = fmt.Errorf("%s: %s", to.ID, outcome.Reason(err))
 			}
@@ -289,27 +287,27 @@ func (n *Node) proposeCluster(f *wire.Bootstrap) (took int, err error) {
 }
 
 // promise answers an attempt to bootstrap a cluster with this node.
-func (n *Node) promise(a *wire.Attempt) (*wire.Identity, error) {
-	err := n.changeIdentity(func(i *identity) (err error) {
+func (m *membership) promise(a *wire.Attempt) (*wire.Identity, error) {
+	err := m.node.changeIdentity(func(i *identity) (err error) {
 		if i.ClusterID != "" {
 			return fmt.Errorf("%s belongs to cluster %s", i.ID, i.ClusterID)
 		}
-		if n.formerPeer.Load() != nil || len(i.Doors) > 0 {
+		if m.formerPeer.Load() != nil || len(i.Doors) > 0 {
 			return fmt.Errorf("%s has lost its data, and a cluster that runs counts on it: it joins that one anew", i.ID)
 		}
 		i.Promise, err = i.Promise.Give(a.Number, a.List)
 		return err
 	})
-	return n.introduction(), err
+	return m.introduction(), err
 }
 
 // acceptCluster answers who wants this node to accept a cluster, or tells it that the
 // cluster stands.
-func (n *Node) acceptCluster(f *wire.Bootstrap) error {
+func (m *membership) acceptCluster(f *wire.Bootstrap) error {
 	if f.Stands {
-		return n.learn(&f.Cluster)
+		return m.learn(&f.Cluster)
 	}
-	return n.changeIdentity(func(i *identity) (err error) {
+	return m.node.changeIdentity(func(i *identity) (err error) {
 		if err := i.checkMember(&f.Cluster); err != nil {
 			return err
 		}
@@ -320,24 +318,24 @@ func (n *Node) acceptCluster(f *wire.Bootstrap) error {
 
 // learn takes in that a cluster stands which this node is a first member of, and
 // starts Raft.
-func (n *Node) learn(c *bootstrap.Cluster) error {
-	if n.identity().ClusterID != c.ID {
-		err := n.changeIdentity(func(i *identity) (err error) {
+func (m *membership) learn(c *bootstrap.Cluster) error {
+	if m.node.identity().ClusterID != c.ID {
+		err := m.node.changeIdentity(func(i *identity) (err error) {
 			if err := i.checkMember(c); err != nil {
 				return err
 			}
 			if i.Promise, err = i.Promise.Learn(c); err != nil {
 				return err
 			}
-			i.ClusterID, i.LargestTTL, i.Addr = c.ID, c.LargestTTL.Milliseconds(), n.Addr()
+			i.ClusterID, i.LargestTTL, i.Addr = c.ID, c.LargestTTL.Milliseconds(), m.node.Addr()
 			return nil
 		})
 		if err != nil {
 			return err
 		}
-		n.log.Info("joined the cluster", "cluster", c.ID)
+		m.log.Info("joined the cluster", "cluster", c.ID)
 	}
-	return n.takePart()
+	return m.node.takePart()
 }
 
 // checkMember reports why the node is none of the cluster's first members.
@@ -349,80 +347,4 @@ func (i *identity) checkMember(c *bootstrap.Cluster) error {
 		return fmt.Errorf("the data folder of %s is %s, which the bootstrap of cluster %s does not name", i.ID, i.Incarnation, c.ID)
 	}
 	return nil
-}
-
-// takePart is participate for a node that runs already: it waits for what the process
-// lacks, and stops if it can't.
-func (n *Node) takePart() error {
-	for {
-		before := n.guard.Shortages() // Raft's errors don't say what was missing
-		err := n.participate(n.ctx)
-		if err == nil {
-			return nil
-		}
-		if n.guard.Shortages() == before || n.ctx.Err() != nil {
-			n.fail(err)
-			return err
-		}
-		n.waiting.set("%v", err)
-		n.waiting.tell(n.log)
-		pause(n.ctx, bootstrapPoll)
-	}
-}
-
-// changeIdentity changes what the node's data says it is, on the disk first.
-func (n *Node) changeIdentity(change func(*identity) error) error {
-	n.changing.Lock()
-	defer n.changing.Unlock()
-	i := n.identity()
-	if err := change(&i); err != nil {
-		return err
-	}
-	if err := i.save(n.guard.ForNode().Stable); err != nil {
-		return err
-	}
-	n.who.Store(&i)
-	return nil
-}
-
-// A waiting is what the node waits for, for a person.
-type waiting struct {
-	mu     sync.Mutex
-	text   string
-	since  time.Time // when the first text was set
-	told   string    // the last one that was logged
-	toldAt time.Time
-}
-
-func (w *waiting) set(format string, args ...any) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.text = fmt.Sprintf(format, args...)
-	if w.since.IsZero() {
-		w.since = time.Now()
-	}
-}
-
-// What a node waits for is logged once it has waited for a while, and then as it
-// changes, but not more often than so.
-const (
-	waitingPatience = 2 * time.Second
-	waitingEvery    = 10 * time.Second
-)
-
-// tell logs what the node waits for, if it is time to.
-func (w *waiting) tell(log hclog.Logger) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.text == w.told || time.Since(w.since) < waitingPatience || time.Since(w.toldAt) < waitingEvery {
-		return
-	}
-	w.told, w.toldAt = w.text, time.Now()
-	log.Warn("waiting", "for", w.text)
-}
-
-func (w *waiting) get() string {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.text
 }

@@ -100,7 +100,7 @@ func (n *Node) compareWith(ctx context.Context, s raft.Server) (equal, known boo
 	if err != nil {
 		return false, false
 	}
-	n.contacts.heard(peer)
+	n.membership.contacts.heard(peer)
 	ours, known := n.machine.ChecksumAt(theirs.Index)
 	return ours == theirs.Checksum, known && theirs.Index > 0
 }

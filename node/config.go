@@ -211,3 +211,7 @@ func validateLargestTTL(ttl time.Duration) error {
 	}
 	return nil
 }
+
+// raftTimeout is how long a call of Raft may take, to connect included. A follower
+// answers once its disk has synced, and while it doesn't its heartbeats wait behind that.
+func (c *Config) raftTimeout() time.Duration { return max(2*c.ElectionTimeout, time.Second) }

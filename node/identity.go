@@ -111,3 +111,18 @@ func (i identity) save(stable raft.StableStore) error {
 	}
 	return nil
 }
+
+// changeIdentity changes what the node's data says it is, on the disk first.
+func (n *Node) changeIdentity(change func(*identity) error) error {
+	n.changing.Lock()
+	defer n.changing.Unlock()
+	i := n.identity()
+	if err := change(&i); err != nil {
+		return err
+	}
+	if err := i.save(n.guard.ForNode().Stable); err != nil {
+		return err
+	}
+	n.who.Store(&i)
+	return nil
+}

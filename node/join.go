@@ -1,17 +1,11 @@
 package node
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
-	"github.com/hashicorp/raft"
-
-	"example.com/tenure"
 	"example.com/tenure/internal/outcome"
 	"example.com/tenure/internal/wire"
 )
@@ -20,35 +14,35 @@ import (
 
 // seekAdmission asks to be let into the cluster, to which this node was told
 // that it belongs, until it is a member as it was configured.
-func (n *Node) seekAdmission() {
-	for n.ctx.Err() == nil && !n.identity().Admitted {
-		if n.sequencer.Load() != nil { // a leader has its vote, and is perhaps the last who could say so
-			_ = n.changeIdentity(func(i *identity) error { i.Admitted = true; return nil })
+func (m *membership) seekAdmission() {
+	for m.ctx.Err() == nil && !m.node.identity().Admitted {
+		if m.node.leads() { // a leader has its vote, and is perhaps the last who could say so
+			_ = m.node.changeIdentity(func(i *identity) error { i.Admitted = true; return nil })
 			return
 		}
-		for _, addr := range n.admitters() {
-			err := n.askAdmission(addr)
+		for _, addr := range m.admitters() {
+			err := m.askAdmission(addr)
 			if err == nil {
 				return
 			}
-			n.waiting.set("%v", err)
-			n.waiting.tell(n.log)
+			m.waiting.set("%v", err)
+			m.waiting.tell(m.log)
 		}
-		pause(n.ctx, bootstrapPoll)
+		pause(m.ctx, bootstrapPoll)
 	}
 }
 
 // admitters are the addresses at which this node may ask to be let in: those that it
 // was given, and those of the members that it knows by now.
-func (n *Node) admitters() (found []string) {
-	addrs := []string{n.cfg.Join}
-	for _, p := range n.cfg.Peers {
-		if p.ID != n.cfg.ID {
+func (m *membership) admitters() (found []string) {
+	addrs := []string{m.cfg.Join}
+	for _, p := range m.cfg.Peers {
+		if p.ID != m.cfg.ID {
 			addrs = append(addrs, p.Addr)
 		}
 	}
-	for _, addr := range slices.Concat(addrs, n.identity().Doors, n.places()) {
-		if addr != "" && addr != n.Addr() && !slices.Contains(found, addr) {
+	for _, addr := range slices.Concat(addrs, m.node.identity().Doors, m.places()) {
+		if addr != "" && addr != m.node.Addr() && !slices.Contains(found, addr) {
 			found = append(found, addr)
 		}
 	}
@@ -58,15 +52,15 @@ func (n *Node) admitters() (found []string) {
 // askAdmission asks the node at the address, once, that the cluster let this one
 // in as it was configured. The leader tells it which cluster that is, and makes
 // it a member.
-func (n *Node) askAdmission(addr string) error {
-	n.joins.Store(true)
-	ctx, cancel := context.WithTimeout(n.ctx, admissionTimeout)
+func (m *membership) askAdmission(addr string) error {
+	m.joins.Store(true)
+	ctx, cancel := context.WithTimeout(m.ctx, admissionTimeout)
 	defer cancel()
-	ask := &wire.Join{ID: n.cfg.ID, Incarnation: n.identity().Incarnation, Addr: n.Addr(), Nonvoter: n.cfg.Nonvoter}
-	if err := n.conns.Ask(ctx, addr, wire.OpJoin, ask, nil); err != nil {
+	ask := &wire.Join{ID: m.cfg.ID, Incarnation: m.node.identity().Incarnation, Addr: m.node.Addr(), Nonvoter: m.cfg.Nonvoter}
+	if err := m.conns.Ask(ctx, addr, wire.OpJoin, ask, nil); err != nil {
 		return fmt.Errorf("this node is not a member yet: %s does not let it in: %s", addr, outcome.Reason(err))
 	}
-	return n.changeIdentity(func(i *identity) error { i.Admitted = true; return nil })
+	return m.node.changeIdentity(func(i *identity) error { i.Admitted = true; return nil })
 }
 
 // Bounds of letting a node in.
@@ -77,8 +71,8 @@ const (
 
 // admitted is how a node hears from the leader that lets it in to which cluster
 // it belongs, or that it is about to take the place of its former self there.
-func (n *Node) admitted(a *wire.Admission) error {
-	err := n.changeIdentity(func(i *identity) error {
+func (m *membership) admitted(a *wire.Admission) error {
+	err := m.node.changeIdentity(func(i *identity) error {
 		switch {
 		case i.Incarnation != a.Incarnation:
 			return fmt.Errorf("the data folder of %s is %s, not %s", i.ID, i.Incarnation, a.Incarnation)
@@ -89,269 +83,26 @@ func (n *Node) admitted(a *wire.Admission) error {
 		case i.ClusterID == "" && i.Promise.Cluster != nil && i.Promise.Cluster.ID != a.ClusterID:
 			return fmt.Errorf("%s takes part in the bootstrap of cluster %s: if that came to nothing, empty its data folder", i.ID, i.Promise.Cluster.ID)
 		case i.ClusterID == "":
-			i.ClusterID, i.Predecessors, i.LargestTTL, i.Addr, i.Doors = a.ClusterID, a.Predecessors, a.LargestTTL.Milliseconds(), n.Addr(), a.Members
+			i.ClusterID, i.Predecessors, i.LargestTTL, i.Addr, i.Doors = a.ClusterID, a.Predecessors, a.LargestTTL.Milliseconds(), m.node.Addr(), a.Members
 		}
 		return nil
 	})
 	if err != nil || a.ClusterID == "" {
 		return err
 	}
-	return n.takePart()
+	return m.node.takePart()
 }
 
-// join lets a node in, on the leader. It becomes a member first, without a vote, and is
-// then told its cluster; it gets the vote only once it has caught up, so that it never
-// counts for a quorum that it can't serve.
-//
-// Invariant: whoever was told a cluster was a committed member of it. So one that was
-// told, and is none, was removed, and does not come back with that data.
-func (n *Node) join(ctx context.Context, ask *wire.Join, hops int) error {
-	if err := cmp.Or(validateID("id", ask.ID), wire.ValidateAddr("addr", ask.Addr, true)); err != nil {
-		return err
+// noteFormerPeer records a refused Raft stream from a cluster that has this node
+// as a member.
+func (m *membership) noteFormerPeer(r *wire.Refused) {
+	if r.Peer.Purpose != wire.PurposeRaft || r.Peer.ClusterID == "" {
+		return
 	}
-	return n.atLeader(ctx, hops, wire.OpJoin, ask, nil, func(ctx context.Context, r *raft.Raft) error { return n.admit(ctx, r, ask) })
-}
-
-func (n *Node) admit(ctx context.Context, r *raft.Raft, ask *wire.Join) error {
-	who, err := n.examine(ctx, ask)
-	if err != nil {
-		return err
-	}
-	_, c, err := n.confirmedMembers(ctx, r) // after the node was asked: it may have been let in since
-	if err != nil {
-		return err
-	}
-	server, told := serverID(who.ID, who.Incarnation), who.ClusterID != ""
-	present, _ := find(c, who.ID)
-	switch {
-	case told && present.ID != server:
-		return &tenure.InvalidError{Field: "id", Value: who.ID, Bound: "that of a node with empty data: this one was removed from the cluster"}
-	case !told && present.ID == server && present.Suffrage == raft.Voter && who.Promise.To.Round == 0:
-		return &tenure.InvalidError{Field: "id", Value: who.ID, Bound: "that of a node with the data that it had, or none: this is from before it got its vote, so empty it"}
-	case present.ID != server && n.alone():
-		return errAlone(n.cfg.ID)
-	case present.ID != server && who.Alone:
-		return errAlone(who.ID)
-	}
-	if present.ID != server || string(present.Address) != ask.Addr {
-		if err := n.enlist(ctx, r, c, who, ask); err != nil {
-			return err
-		}
-	}
-	if !told {
-		if err := n.tell(ctx, who, ask.Addr, n.identity().ClusterID); err != nil {
-			return err
-		}
-	}
-	if ask.Nonvoter || present.ID == server && present.Suffrage == raft.Voter {
-		return nil // as a voter that has another address now it keeps its vote
-	}
-	if err := n.awaitCaughtUp(ctx, ask.Addr); err != nil {
-		return err
-	}
-	err = n.alter(ctx, func(c raft.Configuration) (raft.IndexFuture, error) {
-		if now, _ := find(c, who.ID); now.ID != server {
-			return nil, errOvertaken
-		}
-		return r.AddVoter(server, raft.ServerAddress(ask.Addr), 0, remaining(ctx)), nil
-	})
-	if err != nil {
-		// Also where Raft surely refused the vote: the node was let in.
-		return &tenure.UnavailableError{MaybeApplied: true, Err: err,
-			Reason: fmt.Sprintf("the node at %s was let in, but may have got no vote: then it stays a nonvoter until it joins again", ask.Addr)}
-	}
-	return nil
-}
-
-// enlist makes the node a member at the address, without a vote unless it has one. Its
-// former self, with other data, is removed first.
-func (n *Node) enlist(ctx context.Context, r *raft.Raft, c raft.Configuration, who *wire.Identity, ask *wire.Join) error {
-	server := serverID(who.ID, who.Incarnation)
-	present, _ := find(c, who.ID)
-	if present.ID != "" && present.ID != server {
-		if err := n.checkLost(ctx, c, present.ID); err != nil { // else it would wait for this cluster from now on
-			return err
-		}
-		// First: if this is cut when the former self was removed, nobody looks for the node any more.
-		if err := n.tell(ctx, who, ask.Addr, ""); err != nil {
-			return err
-		}
-		if !n.replacing.CompareAndSwap(false, true) {
-			return &tenure.UnavailableError{Reason: "another node that lost its data is being replaced"}
-		}
-		defer n.replacing.Store(false)
-		if err := n.replace(ctx, r, c, present); err != nil {
-			return err
-		}
-	}
-	if at := string(present.Address); present.ID == server && n.runsAt(ctx, at, who) {
-		return &tenure.InvalidError{Field: doubledField, Value: fmt.Sprintf("%q", who.ID),
-			Bound: fmt.Sprintf("that of one process: the member runs at %s, so the node at %s has a copy of its data folder", at, ask.Addr)}
-	}
-	if err := n.vacate(ctx, r, who.ID, ask.Addr); err != nil {
-		return err
-	}
-	n.log.Info("letting a node in", "node", who.ID, "addr", ask.Addr, "nonvoter", ask.Nonvoter)
-	return n.alter(ctx, func(c raft.Configuration) (raft.IndexFuture, error) {
-		if now, _ := find(c, who.ID); now.ID != present.ID && now.ID != server && (now.ID != "" || who.ClusterID != "") {
-			return nil, errOvertaken
-		}
-		return r.AddNonvoter(server, raft.ServerAddress(ask.Addr), 0, remaining(ctx)), nil
-	})
-}
-
-// doubledField is what is invalid where a copy says that it is a member which has moved.
-const doubledField = "data folder"
-
-// runsAt reports whether another process with somebody's data answers at an address.
-func (n *Node) runsAt(ctx context.Context, addr string, who *wire.Identity) bool {
-	other, err := n.lookAt(ctx, addr)
-	return err == nil && other.ID == who.ID && other.Incarnation == who.Incarnation && other.Process != who.Process
-}
-
-// errOvertaken is why a node is not let in whose id was removed, or went to another
-// data folder, since its join began.
-var errOvertaken = &tenure.UnavailableError{Reason: "another change of the members came first"}
-
-// tell tells the node at the address to which cluster it belongs; "" if that only counts on
-// it so far.
-func (n *Node) tell(ctx context.Context, who *wire.Identity, addr, cluster string) error {
-	i := n.identity()
-	return n.conns.Ask(ctx, addr, wire.OpAdmit, &wire.Admission{ClusterID: cluster, Predecessors: i.Predecessors, LargestTTL: i.largestTTL(), Incarnation: who.Incarnation,
-		Members: append([]string{n.Addr()}, n.places()...)}, nil)
-}
-
-// examine asks the node at the address who it is, and refuses one that is not
-// who it should be, that has data of another cluster, or whose id or address
-// another member has.
-func (n *Node) examine(ctx context.Context, ask *wire.Join) (*wire.Identity, error) {
-	who, err := n.lookAt(ctx, ask.Addr)
-	if err != nil {
-		return nil, &tenure.UnavailableError{Reason: fmt.Sprintf("the node at %s does not answer", ask.Addr), Err: err}
-	}
-	refuse := func(field, value, bound string) (*wire.Identity, error) {
-		return nil, &tenure.InvalidError{Field: field, Value: value, Bound: bound}
-	}
-	switch {
-	case who.ID != ask.ID:
-		return refuse("id", ask.ID, fmt.Sprintf("%s, which is the id of the node at %s", who.ID, ask.Addr))
-	case ask.Incarnation != "" && who.Incarnation != ask.Incarnation:
-		return refuse("addr", ask.Addr, "the address of the node that asks: another node answers there")
-	case who.ClusterID != "" && who.ClusterID != n.identity().ClusterID:
-		return refuse("addr", ask.Addr, "the address of a node with empty data: that one belongs to cluster "+who.ClusterID)
-	}
-	if version := n.machine.Version(); who.Version < version {
-		return refuse("version", fmt.Sprint(who.Version), fmt.Sprintf("%d or more, to which the cluster was finalized: the node at %s runs an old program", version, ask.Addr))
-	}
-	return who, nil
-}
-
-// A node that comes back under its id with empty data takes the place of its
-// former self, which is removed first: what that had promised is lost, so it must
-// never be counted again. A twin, a copied pod or an original that was cut off
-// from some is no reason, and the removal must not cost the quorum.
-
-// lostAfter is how long no voter may have heard of a member before it can be
-// taken for lost.
-const lostAfter = 5 * time.Second
-
-// replace removes a member that another node with its id is to take the place
-// of, if the member is lost.
-func (n *Node) replace(ctx context.Context, r *raft.Raft, c raft.Configuration, lost raft.Server) error {
-	id, _ := splitServerID(lost.ID)
-	if lost.ID == n.identity().serverID() {
-		return &tenure.InvalidError{Field: "id", Value: id, Bound: "an id that no member has: the member of that name runs, and leads"}
-	}
-	return n.alter(ctx, func(c raft.Configuration) (raft.IndexFuture, error) {
-		if now, _ := find(c, id); now.ID != lost.ID {
-			return nil, errOvertaken
-		}
-		if err := n.checkLost(ctx, c, lost.ID); err != nil {
-			return nil, err
-		}
-		n.log.Warn("a member lost its data: it is removed, and the node that came back under its id is let in", "node", id, "lost", lost.ID)
-		return r.RemoveServer(lost.ID, 0, remaining(ctx)), nil
-	})
-}
-
-// checkLost returns why a member can't be taken for lost.
-func (n *Node) checkLost(ctx context.Context, c raft.Configuration, member raft.ServerID) error {
-	silences, err := n.askOthers(ctx, c, member)
-	if err != nil {
-		return err
-	}
-	id, _ := splitServerID(member)
-	for by, silence := range silences {
-		if silence < lostAfter {
-			return &tenure.InvalidError{Field: "id", Value: id, Bound: fmt.Sprintf("an id that no member has: %s heard of a member %s with another data folder %v ago; "+
-				"stop one of the two, and if that member's data is lost, this node takes its place once nobody has heard of it for %v", by, id, silence.Round(time.Millisecond), lostAfter)}
-		}
-	}
-	return nil
-}
-
-// askOthers asks all other voters for how long they have not heard of a server, and
-// returns the answers by their ids. It refuses if fewer than a majority of them
-// answers: without the server there would be no quorum.
-func (n *Node) askOthers(ctx context.Context, c raft.Configuration, server raft.ServerID) (map[string]time.Duration, error) {
-	silences, voters := make(map[string]time.Duration), 0
-	var mu sync.Mutex
-	var asked sync.WaitGroup
-	for _, s := range c.Servers {
-		if s.Suffrage != raft.Voter || s.ID == server {
-			continue
-		}
-		voters++
-		asked.Go(func() {
-			if silence, err := n.askSilence(ctx, s, server); err == nil {
-				mu.Lock()
-				defer mu.Unlock()
-				id, _ := splitServerID(s.ID)
-				silences[id] = silence
-			}
-		})
-	}
-	asked.Wait()
-	if len(silences) <= voters/2 {
-		id, _ := splitServerID(server)
-		return nil, &tenure.InvalidError{Field: "id", Value: id,
-			Bound: fmt.Sprintf("that of a node without which there is a quorum: %d of the %d other voters answer now, and it takes a majority", len(silences), voters)}
-	}
-	return silences, nil
-}
-
-// askSilence asks a voter for how long it has not heard of another server.
-func (n *Node) askSilence(ctx context.Context, voter raft.Server, of raft.ServerID) (silence time.Duration, err error) {
-	if voter.ID == n.identity().serverID() {
-		return n.silenceOf(of), nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
-	defer cancel()
-	who, err := n.lookAt(ctx, string(voter.Address))
-	if err != nil {
-		return 0, err
-	}
-	if who.ClusterID == "" || serverID(who.ID, who.Incarnation) != voter.ID {
-		return 0, errors.New("it has lost its data, and votes no more")
-	}
-	err = n.conns.Ask(ctx, string(voter.Address), wire.OpSilence, of, &silence)
-	return silence, err
-}
-
-// awaitCaughtUp waits until the node at addr has applied what the leader had
-// when it began to wait.
-func (n *Node) awaitCaughtUp(ctx context.Context, addr string) error {
-	target, _ := n.machine.Checksum()
-	for {
-		var state wire.State
-		err := n.conns.Ask(ctx, addr, wire.OpState, 0, &state)
-		if err == nil && state.Applied >= target {
-			return nil
-		}
-		pause(ctx, catchUpPoll)
-		if ctx.Err() != nil {
-			return &tenure.UnavailableError{MaybeApplied: true, Err: ctx.Err(),
-				Reason: fmt.Sprintf("the node at %s has not caught up: it applied index %d of %d, and stays a nonvoter until it joins again", addr, state.Applied, target)}
-		}
+	// A node that was let in, and not told so yet, is looked for as well. First members that
+	// accepted a cluster tell each other.
+	untold := r.Code == wire.CodeNotMember && m.node.identity().Promise.Cluster == nil
+	if r.Code == wire.CodeOtherIncarnation || untold {
+		m.formerPeer.Store(&r.Peer)
 	}
 }

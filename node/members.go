@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -27,6 +28,13 @@ func (n *Node) Members(ctx context.Context) ([]tenure.Member, error) {
 // nothing. It blocks until the node is a member as asked for, or ctx ends.
 func (n *Node) Join(ctx context.Context, id, addr string, nonvoter bool) error {
 	return n.join(ctx, &wire.Join{ID: id, Addr: addr, Nonvoter: nonvoter}, 1)
+}
+
+func (n *Node) join(ctx context.Context, ask *wire.Join, hops int) error {
+	if err := cmp.Or(validateID("id", ask.ID), wire.ValidateAddr("addr", ask.Addr, true)); err != nil {
+		return err
+	}
+	return n.atLeader(ctx, hops, wire.OpJoin, ask, nil, func(ctx context.Context, r *raft.Raft) error { return n.membership.admit(ctx, r, ask) })
 }
 
 // Remove takes a node out of the cluster, for good: its data is of no use any
@@ -191,7 +199,7 @@ func (n *Node) remove(ctx context.Context, id string, hops int) error {
 				return nil, &tenure.InvalidError{Field: "id", Value: id, Bound: "another node than the last voter: without it there is no cluster"}
 			}
 			if server.Suffrage == raft.Voter {
-				if _, err := n.askOthers(ctx, c, server.ID); err != nil {
+				if _, err := n.membership.askOthers(ctx, c, server.ID); err != nil {
 					return nil, err
 				}
 			}

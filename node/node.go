@@ -45,23 +45,23 @@ type Node struct {
 	log     hclog.Logger // of the node, before lines
 	lines   *logqueue.Logger
 	started time.Time
-	process string // a random token: not even a copy of its folder has it
 
-	guard     *storage.Guarded
-	port      *port.Port
-	http      *http.Server
-	memory    *budget.Budget // of clients
-	reads     chan struct{}  // has one for each read of a client; see inTurn
-	listings  chan struct{}  // likewise
-	conns     *route.Pool
-	router    *route.Router
-	ring      *watch.Ring
-	feeds     feeds
-	machine   *machine.Machine
-	raft      atomic.Pointer[raft.Raft]
-	transport *port.Transport
-	sequencer atomic.Pointer[leader.Sequencer] // while the node leads
-	who       atomic.Pointer[identity]
+	guard      *storage.Guarded
+	port       *port.Port
+	http       *http.Server
+	memory     *budget.Budget // of clients
+	reads      chan struct{}  // has one for each read of a client; see inTurn
+	listings   chan struct{}  // likewise
+	conns      *route.Pool
+	router     *route.Router
+	ring       *watch.Ring
+	feeds      feeds
+	machine    *machine.Machine
+	raft       atomic.Pointer[raft.Raft]
+	transport  *port.Transport
+	sequencer  atomic.Pointer[leader.Sequencer] // while the node leads
+	membership *membership
+	who        atomic.Pointer[identity]
 
 	// ctx ends when the node stops, and with it what runs in the background.
 	ctx        context.Context
@@ -73,19 +73,10 @@ type Node struct {
 	fresh    freshness
 	refused  chan struct{} // has one if this node refused a vote since the leader left
 	changing storage.Turn  // taken by whoever changes the identity
-	waiting  waiting       // what the node waits for before it can serve
-	joins    atomic.Bool   // it asks to be let in
-	// formerPeer is the last who looked for the data that this node had before its
-	// folder was emptied, or nil; see identity.Doors.
-	formerPeer atomic.Pointer[wire.Hello]
-	contacts   contacts
-	replacing  atomic.Bool   // a member that lost its data is being replaced
-	altering   chan struct{} // has one while the configuration is changed; see alter
-	opened     chan struct{} // closed once the port is open
-	returned   chan struct{} // closed once Open has started all that it starts
-	member     chan struct{} // closed once Raft runs
-	closing    atomic.Bool   // it is being torn down
-	closed     chan struct{} // closed once everything has stopped
+	altering chan struct{} // has one while the configuration is changed; see alter
+	returned chan struct{} // closed once Open has started all that it starts
+	closing  atomic.Bool   // it is being torn down
+	closed   chan struct{} // closed once everything has stopped
 
 	figures figures
 	failure atomic.Pointer[error]
@@ -110,10 +101,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 		log:      lines.Named(cfg.ID),
 		lines:    lines,
 		started:  time.Now(),
-		process:  newToken(),
-		opened:   make(chan struct{}),
 		returned: make(chan struct{}),
-		member:   make(chan struct{}),
 		refused:  make(chan struct{}, 1),
 		altering: make(chan struct{}, 1),
 		closed:   make(chan struct{}),
@@ -163,29 +151,11 @@ func (n *Node) open(ctx context.Context) error {
 		return err
 	}
 	n.machine = machine.New(machine.Config{Clock: n.cfg.Clock, StoredAt: n.guard.StoredAt, Fail: n.fail, Ring: n.ring})
+	n.membership = newMembership(n)
 	if err := n.listen(); err != nil {
 		return err
 	}
-	if i := n.identity(); i.ClusterID != "" {
-		if err := n.checkCopied(ctx, i.Addr); err != nil {
-			return err
-		}
-		if err := n.checkRestoredTwice(ctx); err != nil {
-			return err
-		}
-		if !i.Promise.Stands && !i.Admitted {
-			n.background.start(n.seekAdmission)
-		}
-		if err := n.participate(ctx); err != nil {
-			return err
-		}
-		if n.alone() && len(n.latest().Servers) > 1 {
-			return errAlone(n.cfg.ID)
-		}
-		return nil
-	}
-	n.background.start(n.enter)
-	return nil
+	return n.membership.start(ctx)
 }
 
 // check reads everything that is stored, which takes as long as the disk does.

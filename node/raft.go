@@ -68,15 +68,14 @@ func (n *Node) participate(ctx context.Context) error {
 		return fmt.Errorf("starting Raft: %w", ctx.Err())
 	}
 	n.raft.Store(r)
-	n.waiting.set("no leader is known: the voters are electing, or no majority of them is up and connected")
-	close(n.member)
+	n.membership.waiting.set("no leader is known: the voters are electing, or no majority of them is up and connected")
 	n.background.start(func() { n.follow(n.ctx, r) })
 	n.background.start(func() { n.watchLeader(r) })
 	n.background.start(func() { n.boundLog(r) })
 	n.background.start(n.learnAges)
 	n.background.start(n.compareStates)
-	n.background.start(n.watchMembership)
-	n.background.start(n.announce)
+	n.background.start(n.membership.watchMembership)
+	n.background.start(n.membership.announce)
 	return nil
 }
 
@@ -140,4 +139,23 @@ func completeBootstrap(stores storage.Stores, first raft.Configuration) error {
 		return err
 	}
 	return stores.Log.StoreLog(&raft.Log{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(first)})
+}
+
+// takePart is participate for a node that runs already: it waits for what the process
+// lacks, and stops if it can't.
+func (n *Node) takePart() error {
+	for {
+		before := n.guard.Shortages() // Raft's errors don't say what was missing
+		err := n.participate(n.ctx)
+		if err == nil {
+			return nil
+		}
+		if n.guard.Shortages() == before || n.ctx.Err() != nil {
+			n.fail(err)
+			return err
+		}
+		n.membership.waiting.set("%v", err)
+		n.membership.waiting.tell(n.log)
+		pause(n.ctx, bootstrapPoll)
+	}
 }

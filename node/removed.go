@@ -10,12 +10,12 @@ import (
 
 // watchMembership finds out that this node was removed while it could not hear
 // of it, and stops it: else it would ask for votes for ever.
-func (n *Node) watchMembership() {
-	for n.ctx.Err() == nil {
-		pause(n.ctx, compareInterval)
-		if n.ctx.Err() == nil && n.isRemoved() {
-			_ = n.changeIdentity(func(i *identity) error { i.Removed = true; return nil })
-			n.fail(ErrRemoved)
+func (m *membership) watchMembership() {
+	for m.ctx.Err() == nil {
+		pause(m.ctx, compareInterval)
+		if m.ctx.Err() == nil && m.isRemoved() {
+			_ = m.node.changeIdentity(func(i *identity) error { i.Removed = true; return nil })
+			m.node.fail(ErrRemoved)
 			return
 		}
 	}
@@ -24,14 +24,14 @@ func (n *Node) watchMembership() {
 // isRemoved asks the others, while this node hears of no leader, whether they
 // still count it as a member. It was one, since it takes part (see join), and their list
 // is one that the leader's log confirmed.
-func (n *Node) isRemoved() bool {
-	self := n.identity()
-	if silence := n.silence(); silence >= 0 && silence < compareInterval {
+func (m *membership) isRemoved() bool {
+	self := m.node.identity()
+	if silence := m.node.silence(); silence >= 0 && silence < compareInterval {
 		return false
 	}
-	for _, addr := range n.admitters() { // it may have been removed before it heard of any member
-		if members := n.membersAt(addr); len(members) > 0 {
-			return !slices.ContainsFunc(members, func(m tenure.Member) bool { return m.ID == self.ID && m.Incarnation == self.Incarnation })
+	for _, addr := range m.admitters() { // it may have been removed before it heard of any member
+		if members := m.membersAt(addr); len(members) > 0 {
+			return !slices.ContainsFunc(members, func(o tenure.Member) bool { return o.ID == self.ID && o.Incarnation == self.Incarnation })
 		}
 	}
 	return false
@@ -39,11 +39,11 @@ func (n *Node) isRemoved() bool {
 
 // membersAt asks the node at an address for the members. One of another cluster has no
 // say: the connection may be older than this node's own.
-func (n *Node) membersAt(addr string) (members []tenure.Member) {
-	ctx, cancel := context.WithTimeout(n.ctx, compareInterval)
+func (m *membership) membersAt(addr string) (members []tenure.Member) {
+	ctx, cancel := context.WithTimeout(m.ctx, compareInterval)
 	defer cancel()
-	if who, err := n.lookAt(ctx, addr); err == nil && who.ClusterID == n.identity().ClusterID {
-		_ = n.conns.Ask(ctx, addr, wire.OpMembers, nil, &members)
+	if who, err := m.lookAt(ctx, addr); err == nil && who.ClusterID == m.node.identity().ClusterID {
+		_ = m.conns.Ask(ctx, addr, wire.OpMembers, nil, &members)
 	}
 	return members
 }

@@ -17,8 +17,8 @@ import (
 // looks. One that has run is waited for, and one that never did gives way, for good: else it
 // would start as soon as the other is away for a moment. Of two that never ran that is the
 // one with the lower cluster id.
-func (n *Node) checkRestoredTwice(ctx context.Context) error {
-	self := n.identity()
+func (m *membership) checkRestoredTwice(ctx context.Context) error {
+	self := m.node.identity()
 	if len(self.Predecessors) == 0 {
 		return nil
 	}
@@ -28,7 +28,7 @@ func (n *Node) checkRestoredTwice(ctx context.Context) error {
 	}
 	var others sync.Map
 	for begun := time.Now(); ; pause(ctx, bootstrapPoll) {
-		n.lookBeside(ctx, self, &others)
+		m.lookBeside(ctx, self, &others)
 		var other *wire.Hello
 		for _, found := range others.Range {
 			if other == nil || !other.HasRun {
@@ -41,7 +41,7 @@ func (n *Node) checkRestoredTwice(ctx context.Context) error {
 		if newcomer && (other.HasRun || self.ClusterID < other.ClusterID) || time.Since(begun) >= patience {
 			var err error
 			if newcomer { // also if the other has fallen silent: the next start would know nothing of it
-				err = n.changeIdentity(func(i *identity) error { i.Removed = true; return nil })
+				err = m.node.changeIdentity(func(i *identity) error { i.Removed = true; return nil })
 			}
 			return errors.Join(err, fmt.Errorf("two clusters were restored from backups of one: %s, which this node's data is of, and %s, to which %s belongs; of the two only one may run: "+
 				"to let this node join the other one, empty its data folder and start it with the same flags; if neither starts any more, restore again, on one node only", self.ClusterID, other.ClusterID, other.NodeID))
@@ -52,11 +52,11 @@ func (n *Node) checkRestoredTwice(ctx context.Context) error {
 // lookBeside notes, by address, the nodes that the config names and that belong to another
 // cluster with a predecessor of this one's. One that was seen has gone when somebody else
 // is there, or nobody takes a connection: one that doesn't answer may still be there.
-func (n *Node) lookBeside(ctx context.Context, self identity, others *sync.Map) {
+func (m *membership) lookBeside(ctx context.Context, self identity, others *sync.Map) {
 	var visits sync.WaitGroup
-	for _, addr := range n.cfg.addrs() {
+	for _, addr := range m.cfg.addrs() {
 		visits.Go(func() {
-			_, err := n.lookAt(ctx, addr)
+			_, err := m.lookAt(ctx, addr)
 			var refused *wire.Refused
 			answered := errors.As(err, &refused)
 			switch {
@@ -69,4 +69,15 @@ func (n *Node) lookBeside(ctx context.Context, self identity, others *sync.Map) 
 		})
 	}
 	visits.Wait()
+}
+
+// succeeded stops this node if the one that it found at a member's address belongs
+// to a cluster that was restored from a backup of this one, which was declared to be
+// gone then: both would grant. Nothing is written, so if the restore was the mistake,
+// the node starts again once the other cluster is stopped.
+func (m *membership) succeeded(peer wire.Hello) {
+	if cluster := m.node.identity().ClusterID; slices.Contains(peer.Predecessors, cluster) {
+		m.node.fail(fmt.Errorf("cluster %s was restored from a backup of this node's cluster %s, and %s belongs to it: "+
+			"of the two only one may run; to let this node join the new one, empty its data folder", peer.ClusterID, cluster, peer.NodeID))
+	}
 }

@@ -3,10 +3,8 @@ package node
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net"
 	"net/http"
-	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -50,7 +48,7 @@ func (n *Node) listen() error {
 		Listen:    n.cfg.Listen,
 		Advertise: n.cfg.Advertise,
 		Self:      n.hello,
-		Greeted:   n.greeted,
+		Greeted:   n.membership.greeted,
 		Ready:     n.participates,
 		Serve:     n.serveConn,
 		Refused:   n.turnedAway,
@@ -75,23 +73,15 @@ func (n *Node) listen() error {
 		ConnContext:       func(ctx context.Context, c net.Conn) context.Context { return context.WithValue(ctx, httpConn{}, c) },
 		ErrorLog:          n.log.Named("http").StandardLogger(nil),
 	}
+	n.membership.listening(n.conns)
 	n.background.start(func() { _ = n.http.Serve(p.HTTP()) }) // returns when the port closes
-	close(n.opened)
 	return nil
 }
 
 // turnedAway hears of a connection that was refused.
 func (n *Node) turnedAway(r *wire.Refused) {
 	n.figures.refuse(r.Code.String())
-	if r.Peer.Purpose != wire.PurposeRaft || r.Peer.ClusterID == "" {
-		return
-	}
-	// A node that was let in, and not told so yet, is looked for as well. First members that
-	// accepted a cluster tell each other.
-	untold := r.Code == wire.CodeNotMember && n.identity().Promise.Cluster == nil
-	if r.Code == wire.CodeOtherIncarnation || untold {
-		n.formerPeer.Store(&r.Peer)
-	}
+	n.membership.noteFormerPeer(r)
 }
 
 // hello is what this node says of itself at the start of every connection.
@@ -103,7 +93,7 @@ func (n *Node) hello() wire.Hello {
 
 // serveConn serves one connection of the framed protocol.
 func (n *Node) serveConn(conn net.Conn, peer wire.Hello) {
-	<-n.opened
+	<-n.membership.opened
 	var config wire.Config
 	if peer.NodeID == "" {
 		config.Memory = n.memory
@@ -113,15 +103,11 @@ func (n *Node) serveConn(conn net.Conn, peer wire.Hello) {
 	n.log.Debug("a connection ended", "peer", peer.NodeID, "reason", err)
 }
 
-// raftTimeout is how long a call of Raft may take, to connect included. A follower
-// answers once its disk has synced, and while it doesn't its heartbeats wait behind that.
-func (n *Node) raftTimeout() time.Duration { return max(2*n.cfg.ElectionTimeout, time.Second) }
-
 // openTransport starts Raft's side of the port.
 func (n *Node) openTransport() *port.Transport {
 	return n.port.NewTransport(port.TransportConfig{
-		Timeout: n.raftTimeout(),
-		Find:    n.find,
+		Timeout: n.cfg.raftTimeout(),
+		Find:    n.membership.find,
 		Needs: func(server raft.ServerID, term uint64) bool {
 			r := n.raft.Load()
 			return r != nil && r.State() == raft.Leader && r.CurrentTerm() == term && n.isMember(server)
@@ -138,24 +124,15 @@ func (n *Node) openTransport() *port.Transport {
 		Heard:            n.heard,
 		Left:             n.peerLeft,
 		Refused:          n.refusedVote,
-		OtherCluster:     n.succeeded,
+		OtherCluster:     n.membership.succeeded,
 		SnapshotOutdated: n.renewSnapshot,
 		Logger:           n.raftLog("transport"),
 	})
 }
 
-// succeeded stops this node if the one that it found at a member's address belongs
-// to a cluster that was restored from a backup of this one, which was declared to be
-// gone then: both would grant. Nothing is written, so if the restore was the mistake,
-// the node starts again once the other cluster is stopped.
-func (n *Node) succeeded(peer wire.Hello) {
-	if cluster := n.identity().ClusterID; slices.Contains(peer.Predecessors, cluster) {
-		n.fail(fmt.Errorf("cluster %s was restored from a backup of this node's cluster %s, and %s belongs to it: "+
-			"of the two only one may run; to let this node join the new one, empty its data folder", peer.ClusterID, cluster, peer.NodeID))
-	}
-}
-
 func (n *Node) participates() bool { return n.raft.Load() != nil }
+
+func (n *Node) leads() bool { return n.sequencer.Load() != nil }
 
 // servePeer handles the operations that only nodes send to each other.
 func (n *Node) servePeer(req *wire.Request) {
@@ -165,20 +142,20 @@ func (n *Node) servePeer(req *wire.Request) {
 	case wire.OpAges:
 		serve(n, req, func(_ context.Context, from uint32) (any, error) { return n.agesFor(from), nil })
 	case wire.OpIdentify:
-		serve(n, req, func(context.Context, struct{}) (any, error) { return n.introduction(), nil })
+		serve(n, req, func(context.Context, struct{}) (any, error) { return n.membership.introduction(), nil })
 	case wire.OpPromise:
-		serve(n, req, func(_ context.Context, ask wire.Attempt) (any, error) { return n.promise(&ask) })
+		serve(n, req, func(_ context.Context, ask wire.Attempt) (any, error) { return n.membership.promise(&ask) })
 	case wire.OpBootstrap:
-		serve(n, req, func(_ context.Context, ask wire.Bootstrap) (any, error) { return nil, n.acceptCluster(&ask) })
+		serve(n, req, func(_ context.Context, ask wire.Bootstrap) (any, error) { return nil, n.membership.acceptCluster(&ask) })
 	case wire.OpSilence:
 		serve(n, req, func(_ context.Context, server raft.ServerID) (any, error) {
 			if n.guard.Stalled() {
 				return nil, errors.New("its disk hangs, and it votes no more")
 			}
-			return n.silenceOf(server), nil
+			return n.membership.silenceOf(server), nil
 		})
 	case wire.OpAdmit:
-		serve(n, req, func(_ context.Context, ask wire.Admission) (any, error) { return nil, n.admitted(&ask) })
+		serve(n, req, func(_ context.Context, ask wire.Admission) (any, error) { return nil, n.membership.admitted(&ask) })
 	default:
 		req.Reply(wire.AppendFailure(nil, &tenure.UnavailableError{Reason: "this node does not know the operation: upgrade it"}))
 	}

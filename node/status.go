@@ -38,7 +38,7 @@ func (n *Node) role() string {
 		return tenure.RoleRemoved
 	case n.Err() != nil:
 		return tenure.RoleStopped
-	case r == nil && n.joins.Load():
+	case r == nil && n.membership.joins.Load():
 		return tenure.RoleJoining
 	case r == nil:
 		return tenure.RoleBootstrapping
@@ -63,19 +63,19 @@ func (n *Node) Ready() error {
 	case n.Err() != nil:
 		return &tenure.UnavailableError{Reason: "the node has stopped", Err: n.Err()}
 	case n.raft.Load() == nil:
-		return &tenure.UnavailableError{Reason: n.waiting.get()}
+		return &tenure.UnavailableError{Reason: n.membership.waiting.get()}
 	}
 	if n.guard.Stalled() {
 		return &tenure.UnavailableError{Reason: "this node's disk does not answer"}
 	}
 	if _, addr := n.leader(); addr == "" {
-		return &tenure.UnavailableError{Reason: n.waiting.get()}
+		return &tenure.UnavailableError{Reason: n.membership.waiting.get()}
 	}
 	if id, _ := n.machine.Cluster(); id == "" || n.age() < 0 {
 		return &tenure.UnavailableError{Reason: "the node has not caught up with the cluster yet"}
 	}
 	if i := n.identity(); !i.Admitted && !i.Promise.Stands {
-		return &tenure.UnavailableError{Reason: "the node is not a member as it was configured yet: " + n.waiting.get()}
+		return &tenure.UnavailableError{Reason: "the node is not a member as it was configured yet: " + n.membership.waiting.get()}
 	}
 	return nil
 }

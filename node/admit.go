@@ -1,0 +1,280 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"example.com/tenure"
+	"example.com/tenure/internal/wire"
+)
+
+// admit lets a node in, on the leader. It becomes a member first, without a vote, and is
+// then told its cluster; it gets the vote only once it has caught up, so that it never
+// counts for a quorum that it can't serve.
+//
+// Invariant: whoever was told a cluster was a committed member of it. So one that was
+// told, and is none, was removed, and does not come back with that data.
+func (m *membership) admit(ctx context.Context, r *raft.Raft, ask *wire.Join) error {
+	who, err := m.examine(ctx, ask)
+	if err != nil {
+		return err
+	}
+	_, c, err := m.node.confirmedMembers(ctx, r) // after the node was asked: it may have been let in since
+	if err != nil {
+		return err
+	}
+	server, told := serverID(who.ID, who.Incarnation), who.ClusterID != ""
+	present, _ := find(c, who.ID)
+	switch {
+	case told && present.ID != server:
+		return &tenure.InvalidError{Field: "id", Value: who.ID, Bound: "that of a node with empty data: this one was removed from the cluster"}
+	case !told && present.ID == server && present.Suffrage == raft.Voter && who.Promise.To.Round == 0:
+		return &tenure.InvalidError{Field: "id", Value: who.ID, Bound: "that of a node with the data that it had, or none: this is from before it got its vote, so empty it"}
+	case present.ID != server && m.alone():
+		return errAlone(m.cfg.ID)
+	case present.ID != server && who.Alone:
+		return errAlone(who.ID)
+	}
+	if present.ID != server || string(present.Address) != ask.Addr {
+		if err := m.enlist(ctx, r, c, who, ask); err != nil {
+			return err
+		}
+	}
+	if !told {
+		if err := m.tell(ctx, who, ask.Addr, m.node.identity().ClusterID); err != nil {
+			return err
+		}
+	}
+	if ask.Nonvoter || present.ID == server && present.Suffrage == raft.Voter {
+		return nil // as a voter that has another address now it keeps its vote
+	}
+	if err := m.awaitCaughtUp(ctx, ask.Addr); err != nil {
+		return err
+	}
+	err = m.node.alter(ctx, func(c raft.Configuration) (raft.IndexFuture, error) {
+		if now, _ := find(c, who.ID); now.ID != server {
+			return nil, errOvertaken
+		}
+		return r.AddVoter(server, raft.ServerAddress(ask.Addr), 0, remaining(ctx)), nil
+	})
+	if err != nil {
+		// Also where Raft surely refused the vote: the node was let in.
+		return &tenure.UnavailableError{MaybeApplied: true, Err: err,
+			Reason: fmt.Sprintf("the node at %s was let in, but may have got no vote: then it stays a nonvoter until it joins again", ask.Addr)}
+	}
+	return nil
+}
+
+// enlist makes the node a member at the address, without a vote unless it has one. Its
+// former self, with other data, is removed first.
+func (m *membership) enlist(ctx context.Context, r *raft.Raft, c raft.Configuration, who *wire.Identity, ask *wire.Join) error {
+	server := serverID(who.ID, who.Incarnation)
+	present, _ := find(c, who.ID)
+	if present.ID != "" && present.ID != server {
+		if err := m.checkLost(ctx, c, present.ID); err != nil { // else it would wait for this cluster from now on
+			return err
+		}
+		// First: if this is cut when the former self was removed, nobody looks for the node any more.
+		if err := m.tell(ctx, who, ask.Addr, ""); err != nil {
+			return err
+		}
+		if !m.replacing.CompareAndSwap(false, true) {
+			return &tenure.UnavailableError{Reason: "another node that lost its data is being replaced"}
+		}
+		defer m.replacing.Store(false)
+		if err := m.replace(ctx, r, c, present); err != nil {
+			return err
+		}
+	}
+	if at := string(present.Address); present.ID == server && m.runsAt(ctx, at, who) {
+		return &tenure.InvalidError{Field: doubledField, Value: fmt.Sprintf("%q", who.ID),
+			Bound: fmt.Sprintf("that of one process: the member runs at %s, so the node at %s has a copy of its data folder", at, ask.Addr)}
+	}
+	if err := m.vacate(ctx, r, who.ID, ask.Addr); err != nil {
+		return err
+	}
+	m.log.Info("letting a node in", "node", who.ID, "addr", ask.Addr, "nonvoter", ask.Nonvoter)
+	return m.node.alter(ctx, func(c raft.Configuration) (raft.IndexFuture, error) {
+		if now, _ := find(c, who.ID); now.ID != present.ID && now.ID != server && (now.ID != "" || who.ClusterID != "") {
+			return nil, errOvertaken
+		}
+		return r.AddNonvoter(server, raft.ServerAddress(ask.Addr), 0, remaining(ctx)), nil
+	})
+}
+
+// doubledField is what is invalid where a copy says that it is a member which has moved.
+const doubledField = "data folder"
+
+// runsAt reports whether another process with somebody's data answers at an address.
+func (m *membership) runsAt(ctx context.Context, addr string, who *wire.Identity) bool {
+	other, err := m.lookAt(ctx, addr)
+	return err == nil && other.ID == who.ID && other.Incarnation == who.Incarnation && other.Process != who.Process
+}
+
+// errOvertaken is why a node is not let in whose id was removed, or went to another
+// data folder, since its join began.
+var errOvertaken = &tenure.UnavailableError{Reason: "another change of the members came first"}
+
+// tell tells the node at the address to which cluster it belongs; "" if that only counts on
+// it so far.
+func (m *membership) tell(ctx context.Context, who *wire.Identity, addr, cluster string) error {
+	i := m.node.identity()
+	return m.conns.Ask(ctx, addr, wire.OpAdmit, &wire.Admission{ClusterID: cluster, Predecessors: i.Predecessors, LargestTTL: i.largestTTL(), Incarnation: who.Incarnation,
+		Members: append([]string{m.node.Addr()}, m.places()...)}, nil)
+}
+
+// examine asks the node at the address who it is, and refuses one that is not
+// who it should be, that has data of another cluster, or whose id or address
+// another member has.
+func (m *membership) examine(ctx context.Context, ask *wire.Join) (*wire.Identity, error) {
+	who, err := m.lookAt(ctx, ask.Addr)
+	if err != nil {
+		return nil, &tenure.UnavailableError{Reason: fmt.Sprintf("the node at %s does not answer", ask.Addr), Err: err}
+	}
+	refuse := func(field, value, bound string) (*wire.Identity, error) {
+		return nil, &tenure.InvalidError{Field: field, Value: value, Bound: bound}
+	}
+	switch {
+	case who.ID != ask.ID:
+		return refuse("id", ask.ID, fmt.Sprintf("%s, which is the id of the node at %s", who.ID, ask.Addr))
+	case ask.Incarnation != "" && who.Incarnation != ask.Incarnation:
+		return refuse("addr", ask.Addr, "the address of the node that asks: another node answers there")
+	case who.ClusterID != "" && who.ClusterID != m.node.identity().ClusterID:
+		return refuse("addr", ask.Addr, "the address of a node with empty data: that one belongs to cluster "+who.ClusterID)
+	}
+	if version := m.machine.Version(); who.Version < version {
+		return refuse("version", fmt.Sprint(who.Version), fmt.Sprintf("%d or more, to which the cluster was finalized: the node at %s runs an old program", version, ask.Addr))
+	}
+	return who, nil
+}
+
+// A node that comes back under its id with empty data takes the place of its
+// former self, which is removed first: what that had promised is lost, so it must
+// never be counted again. A twin, a copied pod or an original that was cut off
+// from some is no reason, and the removal must not cost the quorum.
+
+// lostAfter is how long no voter may have heard of a member before it can be
+// taken for lost.
+const lostAfter = 5 * time.Second
+
+// replace removes a member that another node with its id is to take the place
+// of, if the member is lost.
+func (m *membership) replace(ctx context.Context, r *raft.Raft, c raft.Configuration, lost raft.Server) error {
+	id, _ := splitServerID(lost.ID)
+	if lost.ID == m.node.identity().serverID() {
+		return &tenure.InvalidError{Field: "id", Value: id, Bound: "an id that no member has: the member of that name runs, and leads"}
+	}
+	return m.node.alter(ctx, func(c raft.Configuration) (raft.IndexFuture, error) {
+		if now, _ := find(c, id); now.ID != lost.ID {
+			return nil, errOvertaken
+		}
+		if err := m.checkLost(ctx, c, lost.ID); err != nil {
+			return nil, err
+		}
+		m.log.Warn("a member lost its data: it is removed, and the node that came back under its id is let in", "node", id, "lost", lost.ID)
+		return r.RemoveServer(lost.ID, 0, remaining(ctx)), nil
+	})
+}
+
+// checkLost returns why a member can't be taken for lost.
+func (m *membership) checkLost(ctx context.Context, c raft.Configuration, member raft.ServerID) error {
+	silences, err := m.askOthers(ctx, c, member)
+	if err != nil {
+		return err
+	}
+	id, _ := splitServerID(member)
+	for by, silence := range silences {
+		if silence < lostAfter {
+			return &tenure.InvalidError{Field: "id", Value: id, Bound: fmt.Sprintf("an id that no member has: %s heard of a member %s with another data folder %v ago; "+
+				"stop one of the two, and if that member's data is lost, this node takes its place once nobody has heard of it for %v", by, id, silence.Round(time.Millisecond), lostAfter)}
+		}
+	}
+	return nil
+}
+
+// askOthers asks all other voters for how long they have not heard of a server, and
+// returns the answers by their ids. It refuses if fewer than a majority of them
+// answers: without the server there would be no quorum.
+func (m *membership) askOthers(ctx context.Context, c raft.Configuration, server raft.ServerID) (map[string]time.Duration, error) {
+	silences, voters := make(map[string]time.Duration), 0
+	var mu sync.Mutex
+	var asked sync.WaitGroup
+	for _, s := range c.Servers {
+		if s.Suffrage != raft.Voter || s.ID == server {
+			continue
+		}
+		voters++
+		asked.Go(func() {
+			if silence, err := m.askSilence(ctx, s, server); err == nil {
+				mu.Lock()
+				defer mu.Unlock()
+				id, _ := splitServerID(s.ID)
+				silences[id] = silence
+			}
+		})
+	}
+	asked.Wait()
+	if len(silences) <= voters/2 {
+		id, _ := splitServerID(server)
+		return nil, &tenure.InvalidError{Field: "id", Value: id,
+			Bound: fmt.Sprintf("that of a node without which there is a quorum: %d of the %d other voters answer now, and it takes a majority", len(silences), voters)}
+	}
+	return silences, nil
+}
+
+// askSilence asks a voter for how long it has not heard of another server.
+func (m *membership) askSilence(ctx context.Context, voter raft.Server, of raft.ServerID) (silence time.Duration, err error) {
+	if voter.ID == m.node.identity().serverID() {
+		return m.silenceOf(of), nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
+	defer cancel()
+	who, err := m.lookAt(ctx, string(voter.Address))
+	if err != nil {
+		return 0, err
+	}
+	if who.ClusterID == "" || serverID(who.ID, who.Incarnation) != voter.ID {
+		return 0, errors.New("it has lost its data, and votes no more")
+	}
+	err = m.conns.Ask(ctx, string(voter.Address), wire.OpSilence, of, &silence)
+	return silence, err
+}
+
+// awaitCaughtUp waits until the node at addr has applied what the leader had
+// when it began to wait.
+func (m *membership) awaitCaughtUp(ctx context.Context, addr string) error {
+	target, _ := m.machine.Checksum()
+	for {
+		var state wire.State
+		err := m.conns.Ask(ctx, addr, wire.OpState, 0, &state)
+		if err == nil && state.Applied >= target {
+			return nil
+		}
+		pause(ctx, catchUpPoll)
+		if ctx.Err() != nil {
+			return &tenure.UnavailableError{MaybeApplied: true, Err: ctx.Err(),
+				Reason: fmt.Sprintf("the node at %s has not caught up: it applied index %d of %d, and stays a nonvoter until it joins again", addr, state.Applied, target)}
+		}
+	}
+}
+
+// vacate has the configuration forget the address of a member other than id,
+// since it is known that id listens there now: Raft takes no address twice, and
+// two members may have changed theirs for each other's. The other member tells
+// where it is as soon as it finds out.
+func (m *membership) vacate(ctx context.Context, r *raft.Raft, id, addr string) error {
+	return m.node.alter(ctx, func(c raft.Configuration) (raft.IndexFuture, error) {
+		for _, s := range c.Servers {
+			if of, _ := splitServerID(s.ID); of != id && string(s.Address) == addr {
+				m.log.Warn("a member is not at its address any more, another one is", "member", of, "addr", addr, "other", id)
+				return r.AddNonvoter(s.ID, raft.ServerAddress(of+nowhere), 0, remaining(ctx)), nil // a voter keeps its vote
+			}
+		}
+		return nil, nil
+	})
+}

@@ -1,0 +1,113 @@
+package node
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft"
+
+	"example.com/tenure"
+	"example.com/tenure/internal/machine"
+	"example.com/tenure/internal/route"
+	"example.com/tenure/internal/wire"
+)
+
+// A membership gets a node into its cluster and keeps track of the other members:
+//
+//   - bootstrap.go creates a cluster.
+//   - join.go asks an existing cluster for admission, and admit.go is the leader's side.
+//   - address.go finds members whose address changed.
+//   - removed.go and restored.go stop a node that must no longer run.
+type membership struct {
+	node       memberNode
+	cfg        *Config
+	log        hclog.Logger
+	machine    *machine.Machine
+	ctx        context.Context // cancelled when the node stops
+	background *tasks
+	started    time.Time
+	process    string // random; distinguishes processes that use copies of one directory
+
+	opened   chan struct{} // closed once the port is open and conns is set
+	conns    *route.Pool
+	contacts contacts
+
+	waiting waiting     // why the node cannot serve yet
+	joins   atomic.Bool // the node has asked for admission
+	// formerPeer is the last peer that looked for the data this node had before
+	// its directory was emptied, or nil. See identity.Doors.
+	formerPeer atomic.Pointer[wire.Hello]
+	replacing  atomic.Bool // this leader is replacing a member that lost its data
+}
+
+// memberNode is the part of a [Node] that its membership uses.
+type memberNode interface {
+	Addr() string
+	identity() identity
+	changeIdentity(change func(*identity) error) error
+	fail(err error)
+
+	// The local Raft instance.
+	participate(ctx context.Context) error
+	takePart() error
+	participates() bool
+	leads() bool
+	silence() time.Duration
+	latest() raft.Configuration
+
+	// Requests that are forwarded to the leader.
+	members(ctx context.Context, hops int) ([]tenure.Member, error)
+	join(ctx context.Context, ask *wire.Join, hops int) error
+
+	// Only on the leader.
+	confirmedMembers(ctx context.Context, r *raft.Raft) ([]tenure.Member, raft.Configuration, error)
+	alter(ctx context.Context, change func(raft.Configuration) (raft.IndexFuture, error)) error
+}
+
+func newMembership(n *Node) *membership {
+	return &membership{
+		node:       n,
+		cfg:        &n.cfg,
+		log:        n.log,
+		machine:    n.machine,
+		ctx:        n.ctx,
+		background: &n.background,
+		started:    n.started,
+		process:    newToken(),
+		opened:     make(chan struct{}),
+	}
+}
+
+// listening reports that the node's port is open.
+func (m *membership) listening(conns *route.Pool) {
+	m.conns = conns
+	close(m.opened)
+}
+
+// start starts Raft if the node already belongs to a cluster. Otherwise it
+// bootstraps or joins one in the background.
+func (m *membership) start(ctx context.Context) error {
+	i := m.node.identity()
+	if i.ClusterID == "" {
+		m.background.start(m.enter)
+		return nil
+	}
+	if err := m.checkCopied(ctx, i.Addr); err != nil {
+		return err
+	}
+	if err := m.checkRestoredTwice(ctx); err != nil {
+		return err
+	}
+	if !i.Promise.Stands && !i.Admitted {
+		m.background.start(m.seekAdmission)
+	}
+	if err := m.node.participate(ctx); err != nil {
+		return err
+	}
+	if m.alone() && len(m.node.latest().Servers) > 1 {
+		return errAlone(m.cfg.ID)
+	}
+	return nil
+}

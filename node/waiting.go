@@ -1,0 +1,51 @@
+package node
+
+import (
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+)
+
+// A waiting is what the node waits for, for a person.
+type waiting struct {
+	mu     sync.Mutex
+	text   string
+	since  time.Time // when the first text was set
+	told   string    // the last one that was logged
+	toldAt time.Time
+}
+
+func (w *waiting) set(format string, args ...any) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.text = fmt.Sprintf(format, args...)
+	if w.since.IsZero() {
+		w.since = time.Now()
+	}
+}
+
+// What a node waits for is logged once it has waited for a while, and then as it
+// changes, but not more often than so.
+const (
+	waitingPatience = 2 * time.Second
+	waitingEvery    = 10 * time.Second
+)
+
+// tell logs what the node waits for, if it is time to.
+func (w *waiting) tell(log hclog.Logger) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.text == w.told || time.Since(w.since) < waitingPatience || time.Since(w.toldAt) < waitingEvery {
+		return
+	}
+	w.told, w.toldAt = w.text, time.Now()
+	log.Warn("waiting", "for", w.text)
+}
+
+func (w *waiting) get() string {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.text
+}
