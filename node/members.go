@@ -40,6 +40,7 @@ func (n *Node) join(ctx context.Context, ask *wire.Join, hops int) error {
 // Remove takes a node out of the cluster, for good: its data is of no use any
 // more. It blocks until the log has it, or ctx ends. The last voter can't be
 // removed, nor one without which too few of the others would be up for a quorum.
+// A leader transfers leadership before it is removed.
 // An id that no member has is an [*tenure.InvalidError] which names the members;
 // after a removal whose outcome was unknown it says that the node is gone.
 func (n *Node) Remove(ctx context.Context, id string) error {
@@ -176,6 +177,15 @@ func (n *Node) isMember(server raft.ServerID) bool {
 	return slices.ContainsFunc(n.latest().Servers, func(s raft.Server) bool { return s.ID == server })
 }
 
+func (n *Node) anyVoter() raft.ServerID {
+	for _, s := range n.latest().Servers {
+		if s.Suffrage == raft.Voter {
+			return s.ID
+		}
+	}
+	return ""
+}
+
 func (n *Node) voters() (count int) {
 	_, count = find(n.latest(), "")
 	return count
@@ -203,9 +213,22 @@ func (n *Node) remove(ctx context.Context, id string, hops int) error {
 					return nil, err
 				}
 			}
+			if id == n.cfg.ID {
+				return nil, n.resign(ctx)
+			}
 			return r.RemoveServer(server.ID, 0, remaining(ctx)), nil
 		})
 	})
+}
+
+// resign transfers leadership so that the next leader can remove this node, and
+// returns a [*wire.NotLeader] on success. A leader that appended its own removal
+// and failed to commit it could neither start an election nor vote for a shorter log.
+func (n *Node) resign(ctx context.Context) error {
+	if err := n.transfer(ctx, "", 0); err != nil && n.leads() {
+		return &tenure.UnavailableError{Reason: "the leader must transfer leadership before it is removed: " + outcome.Reason(err)}
+	}
+	return n.notLeader()
 }
 
 // find returns the server of the node with that id, and the number of voters.

@@ -106,8 +106,9 @@ func (n *Node) serveConn(conn net.Conn, peer wire.Hello) {
 // openTransport starts Raft's side of the port.
 func (n *Node) openTransport() *port.Transport {
 	return n.port.NewTransport(port.TransportConfig{
-		Timeout: n.cfg.raftTimeout(),
-		Find:    n.membership.find,
+		Timeout:  n.cfg.raftTimeout(),
+		Find:     n.membership.find,
+		AnyVoter: n.anyVoter,
 		Needs: func(server raft.ServerID, term uint64) bool {
 			r := n.raft.Load()
 			return r != nil && r.State() == raft.Leader && r.CurrentTerm() == term && n.isMember(server)

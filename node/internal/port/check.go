@@ -51,11 +51,7 @@ func committedTerm(req *raft.AppendEntriesRequest) uint64 {
 
 // pass hands a request to Raft and its answer back.
 func (t *Transport) pass(rpc raft.RPC) {
-	// Raft remembers by the address for whom it voted. Without the server's id, two that
-	// have one address after each other would share a vote.
-	if vote, ok := rpc.Command.(*raft.RequestVoteRequest); ok {
-		vote.Addr = []byte(string(vote.Addr) + peerMark + string(vote.ID))
-	}
+	t.prepareVote(rpc.Command)
 	answer := make(chan raft.RPCResponse, 1)
 	on := raft.RPC{Command: rpc.Command, Reader: t.watched(rpc), RespChan: answer}
 	to := t.checked

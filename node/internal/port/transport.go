@@ -30,6 +30,9 @@ type TransportConfig struct {
 	// and at which addresses it may be, the likeliest first. Whoever else answers
 	// there is refused. It must not block.
 	Find func(server raft.ServerID) (id, incarnation string, addrs []string)
+	// AnyVoter, if not nil, returns a voter of this node's newest configuration,
+	// or "" if it has none. It must not block.
+	AnyVoter func() raft.ServerID
 	// Needs says whether this node still leads in a term, and a server is a member.
 	// It must not block.
 	Needs func(server raft.ServerID, term uint64) bool
@@ -190,6 +193,9 @@ func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, r
 	}
 	if isHeartbeat(req) {
 		return t.NetworkTransport.AppendEntries(id, target, req, resp)
+	}
+	if hasUncommittedRemoval(req, id) {
+		return errUncommittedRemoval
 	}
 	sent, tries := *req, 0
 	err := t.reach(id, req.Term, func() error {
