@@ -27,10 +27,39 @@ type ClusterChange struct {
 	// LargestTTL raises the largest TTL. It never goes down. A backup from
 	// before does not know it: take one after.
 	LargestTTL time.Duration
-	// StoresKnown ends what a restore from a backup has begun: it says that no
-	// store holds copies of keys which the backup did not know. Until then
-	// nothing that is forgotten is dropped.
+	// StoresKnown lets the forgotten floor move, so that the records of forgotten
+	// keys are dropped. It declares that every key with stored data has a record in
+	// this cluster: the data of any other key is dead once the floor passes it.
 	StoresKnown bool
+	// StopFloor stops the forgotten floor: a forgotten key keeps its record. New and
+	// restored clusters start that way. See [ErrNotFinalized].
+	StopFloor bool
+}
+
+// States of the forgotten floor, as [Status] reports them.
+const (
+	FloorMoving  = "moving"  // records of forgotten keys are dropped
+	FloorStopped = "stopped" // records of forgotten keys are kept
+	FloorPinned  = "pinned"  // stopped permanently, because records were pruned
+)
+
+// A PruneRequest selects free and expired records to drop.
+type PruneRequest struct {
+	Prefix string `json:"prefix"`            // required
+	DryRun bool   `json:"dry_run,omitempty"` // count, and change nothing
+	// NoData declares that no key with the prefix has stored data. Without it,
+	// pruning skips forgotten keys and stops the forgotten floor permanently.
+	NoData bool `json:"no_data,omitempty"`
+}
+
+// A PruneResult counts the records with the prefix of a [PruneRequest].
+type PruneResult struct {
+	Pruned int `json:"pruned"` // dropped, or to be dropped in a dry run
+	Held   int `json:"held"`   // kept: held and not expired, or changed during the call
+	Fleet  int `json:"fleet"`  // kept: keys of fleets
+	// Forgotten records are kept because their forgotten epoch differs from the
+	// forgotten floor, which would replace it.
+	Forgotten int `json:"forgotten"`
 }
 
 // Roles a node can be in, as [Status] tells.
@@ -68,6 +97,10 @@ type Status struct {
 	Members      []Member
 	WaitsFor     string // before the node can serve, "" if it can or has stopped
 	Err          string // why the node failed, "" if it did not
+
+	FormatVersion uint8  // of the log and snapshots; finalizing raises it
+	Floor         string // one of the Floor constants, "" before the bootstrap
+	KeyQuota      int    // records at which this node, as leader, refuses new keys; 0 for no quota
 }
 
 // A Page is a part of a listing of records, in the order of their keys' bytes.

@@ -26,6 +26,12 @@ var (
 	// ErrStopped: the store was closed or has failed, and will never answer
 	// again. It is the cause of an [UnavailableError].
 	ErrStopped = errors.New("the store has stopped for good")
+	// ErrNotFinalized: the request needs a newer format version than the cluster
+	// uses. It is an [InvalidError] of the field format_version.
+	ErrNotFinalized = errors.New("the cluster is not finalized")
+	// ErrQuota: the key has no record and the cluster is at its key quota. It is an
+	// [InvalidError] of the field key_count.
+	ErrQuota = errors.New("key quota reached")
 )
 
 // A HeldError says that the key can't be had: another tenure has it, or others
@@ -180,8 +186,13 @@ func (e *InvalidError) Error() string {
 	return msg
 }
 
-// Is reports whether target is [ErrInvalid].
-func (e *InvalidError) Is(target error) bool { return target == ErrInvalid }
+// Is reports whether target is [ErrInvalid] or, by the field, [ErrNotFinalized] or
+// [ErrQuota].
+func (e *InvalidError) Is(target error) bool {
+	return target == ErrInvalid ||
+		target == ErrNotFinalized && e.Field == "format_version" ||
+		target == ErrQuota && e.Field == "key_count"
+}
 
 // Quote returns a key or an owner as people should see it: as it is, or, where
 // it has spaces, quotes or characters that don't show (some turn the text after

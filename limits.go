@@ -123,6 +123,9 @@ func (o WatchOptions) Validate() error {
 	return nil
 }
 
+// Validate reports, as an [*InvalidError], a prefix that is not a valid key.
+func (p PruneRequest) Validate() error { return validateText("prefix", p.Prefix, MaxKeyBytes) }
+
 // validateStart reports what no key can start with, since it is longer.
 func validateStart(field, text string) error {
 	if len(text) > MaxKeyBytes {

@@ -59,10 +59,20 @@ type Ask struct {
 	// [MaxWait]; 0 is not to wait at all. A request is answered when its last ask
 	// is: to wait for several keys, send one for each.
 	Wait time.Duration
-	// OneOff is for a key that may never come again and needs no durable copy:
-	// when the tenure ends it is forgotten in the same log entry, and leaves no
-	// record. So does one whose holder died, some time after twice its TTL.
+	// OneOff is for a key that has no stored data, such as a lock. If the key has
+	// no record, the tenure leaves none: the record is dropped at the release, or
+	// some time after twice the TTL if the holder died. An existing record stays.
+	// On a cluster that is not finalized, OneOff acts like Discard.
 	OneOff bool
+	// Unrecorded is OneOff for a key that has stored data. The tenure ignores the
+	// forgotten floor and cannot be forgotten, so the data store has to record
+	// deletions. An existing record stays, with its forgotten epoch. Use it for
+	// every acquire of the key. See [ErrNotFinalized].
+	Unrecorded bool
+	// Discard is OneOff, but also drops an existing record when the tenure ends,
+	// unless the record holds a forget. The key must have no stored data. See
+	// [ErrNotFinalized].
+	Discard bool
 }
 
 // A RenewRequest extends tenures of one owner.
@@ -83,7 +93,7 @@ type ReleaseRequest struct {
 	Owner   string
 	Endings []Ending
 	// Forget raises each key's forgotten epoch to the tenure's in the same log
-	// entry, so that a key without durable copies leaves nothing behind. It
+	// entry. The record is dropped only if the forgotten floor moves. It
 	// takes effect for an ending that names an epoch.
 	Forget bool
 }

@@ -48,6 +48,9 @@ func (s *State) Apply(index uint64, entry []byte, dst []Result) ([]Result, error
 	if err != nil {
 		return dst, fmt.Errorf("entry %d: %w", index, err)
 	}
+	if s.items.version > s.version {
+		return dst, fmt.Errorf("entry %d: %w: version %d in a cluster of version %d", index, ErrMalformed, s.items.version, s.version)
+	}
 	s.index = index
 	dst = slices.Grow(dst, n)
 	for s.items.rewind(); s.items.next(); {
@@ -118,8 +121,10 @@ func (s *State) succeed(slot uint32, c *item, r *Result) {
 	if s.held(slot) {
 		r.Previous = Previous{Owner: s.owners.name(old.owner), Epoch: old.epoch}
 	}
+	g := s.granted(c)
+	old.forgotten, g.mode = s.inherited(slot, c)
 	s.serials++
-	s.replace(slot, c.texts, epochs{epoch: epoch, forgotten: old.forgotten, serial: s.serials}, s.granted(c))
+	s.replace(slot, c.texts, epochs{epoch: epoch, forgotten: old.forgotten, serial: s.serials}, g)
 	s.admit(slot, c, r)
 }
 
@@ -136,13 +141,13 @@ func (s *State) start(c *item, r *Result) {
 	}
 	slot := s.slots.take()
 	s.serials++
-	s.create(slot, c.texts, epochs{epoch: epoch, forgotten: s.floor, serial: s.serials}, s.granted(c))
+	s.create(slot, c.texts, epochs{epoch: epoch, forgotten: s.floorFor(c), serial: s.serials}, s.granted(c))
 	s.admit(slot, c, r)
 }
 
 // granted returns the first grant of a tenure.
 func (s *State) granted(c *item) grant {
-	return grant{index: s.index, ttl: milliseconds(c.ttl), oneOff: c.oneOff}
+	return grant{index: s.index, ttl: milliseconds(c.ttl), mode: c.mode()}
 }
 
 // admit reports the tenure that has begun.
@@ -223,6 +228,8 @@ func (s *State) extend(slot uint32, ttl time.Duration, r *Result) {
 // release applies a release, and drops a record that has nothing to keep.
 func (s *State) release(c *item, r *Result) {
 	switch {
+	case c.prune:
+		s.prune(c, r)
 	case len(c.successor) > 0:
 		s.handOver(c, r)
 	case c.evidence != Evidence{}:
@@ -231,41 +238,6 @@ func (s *State) release(c *item, r *Result) {
 		if slot, ok := s.standing(c, r); ok {
 			s.vacate(slot, r)
 		}
-	}
-}
-
-// expire ends a one-off tenure that the proposing leader saw expire, if exactly
-// that still stands.
-func (s *State) expire(c *item, r *Result) {
-	slot, known := s.find(c.key)
-	switch {
-	case known && s.grant(slot).oneOff && s.proves(slot, c.evidence):
-		s.vacate(slot, r)
-	case known:
-		s.refuse(slot, Lost, r)
-	default:
-		r.Code, r.Record = Lost, s.unknown(string(c.key))
-	}
-}
-
-// vacate ends the tenure that stands in a slot.
-func (s *State) vacate(slot uint32, r *Result) {
-	t, oneOff := s.row(slot), s.grant(slot).oneOff
-	// A one-off key has no copies. So its end is no reason to raise the floor, which would
-	// declare those of other keys dead that were written before this cluster was bootstrapped.
-	bare := oneOff && t.forgotten <= s.floor
-	if oneOff {
-		s.forgetCopies(slot)
-	}
-	s.setGrant(slot, grant{})
-	r.Code, r.Number = Released, s.number(slot)
-	s.report(slot, r)
-	switch {
-	case bare:
-		s.spent = max(s.spent, s.row(slot).epoch)
-		s.drop(slot)
-	case !s.frozen:
-		s.settle(slot)
 	}
 }
 
@@ -286,20 +258,10 @@ func (s *State) handOver(c *item, r *Result) {
 	case s.madeBy(slot, next.owner, next.id):
 		r.Code, r.Reason = Invalid, "invalid request_id: the successor's must be another than that of the tenure which ends"
 	default:
-		next.oneOff = s.grant(slot).oneOff // a key stays what it was acquired as
+		m := s.grant(slot).mode // a key stays what it was acquired as
+		next.oneOff, next.unrecorded = m.oneOff(), m.unrecorded()
 		s.succeed(slot, &next, r)
 	}
-}
-
-// settle drops the record of a free slot if all that it knows is forgotten:
-// the floor then says the same of the key.
-func (s *State) settle(slot uint32) {
-	t := s.row(slot)
-	if t.forgotten != t.epoch {
-		return
-	}
-	s.floor = max(s.floor, t.epoch)
-	s.drop(slot)
 }
 
 // forget applies a forget.
@@ -309,6 +271,10 @@ func (s *State) forget(c *item, r *Result) {
 		return
 	}
 	t := s.row(slot)
+	if t.mode.unrecorded() {
+		r.Code, r.Reason = Invalid, "invalid forget: the tenure is unrecorded"
+		return
+	}
 	if t.forgotten > t.epoch {
 		s.violated("record %q is forgotten up to epoch %d, above its epoch %d", s.key(slot), t.forgotten, t.epoch)
 	}
@@ -376,8 +342,8 @@ func milliseconds(ttl time.Duration) uint32 { return uint32(ttl / time.Milliseco
 // change applies a Cluster command: all of it, or nothing if a value is
 // invalid.
 func (s *State) change(c *Settings, r *Result) {
-	if c.Version > FormatVersion {
-		s.fault = fmt.Errorf("%w: the cluster was finalized to version %d, and this program knows up to %d: use a newer one", ErrUnknown, c.Version, FormatVersion)
+	if c.Version > NewestVersion {
+		s.fault = fmt.Errorf("%w: the cluster was finalized to version %d, and this program knows up to %d: use a newer one", ErrUnknown, c.Version, NewestVersion)
 		return
 	}
 	if r.Reason = s.invalidSettings(c); r.Reason != "" {
@@ -386,6 +352,7 @@ func (s *State) change(c *Settings, r *Result) {
 	}
 	if s.clusterID == "" {
 		s.clusterID, s.largest, s.base = c.ClusterID, c.LargestTTL, c.EpochBase
+		s.frozen = c.Version >= version2 // stores may hold data from an earlier cluster
 	} else if c.ClusterID == "" {
 		s.largest = max(s.largest, c.LargestTTL)
 	}
@@ -396,6 +363,7 @@ func (s *State) change(c *Settings, r *Result) {
 	if c.ResumeFloor {
 		s.thaw()
 	}
+	s.frozen = s.frozen || c.StopFloor
 	r.Code = Changed
 }
 
@@ -404,6 +372,10 @@ func (s *State) invalidSettings(c *Settings) string {
 		return fmt.Sprintf("invalid largest_ttl %v: must be a whole number of milliseconds from %v to %v", c.LargestTTL, tenure.MinTTL, tenure.MaxTTL)
 	}
 	switch {
+	case c.ResumeFloor && c.StopFloor:
+		return "invalid stop_floor: it cannot be combined with stores_known"
+	case c.ResumeFloor && s.pinned:
+		return "invalid stores_known: pruning has stopped the forgotten floor permanently"
 	case c.ClusterID == "" && c.EpochBase != 0:
 		return "invalid epoch_base: it is set together with the cluster's id, and never again"
 	case c.ClusterID == "" && c.LargestTTL != 0 && s.clusterID == "":
@@ -424,25 +396,6 @@ func (s *State) invalidSettings(c *Settings) string {
 		return fmt.Sprintf("invalid epoch_base %d: must be below %d", c.EpochBase, uint64(tenure.MaxEpoch))
 	}
 	return ""
-}
-
-// thaw ends what a restore has frozen. Records that were released and
-// forgotten meanwhile are dropped now, which looks at every record once.
-//
-// A record that was forgotten up to its epoch before the restore stays: the
-// old cluster may have dropped it, granted its key anew and lost that, and the
-// floor, which keeps rising, would in time declare the copies of that later
-// tenure dead. The record goes once its key was used and forgotten again.
-func (s *State) thaw() {
-	if !s.frozen {
-		return
-	}
-	s.frozen = false
-	for slot := range s.Slots() {
-		if _, t := s.at(slot); t != nil && !s.held(slot) && t.epoch > s.base {
-			s.settle(slot)
-		}
-	}
 }
 
 // ValidateClusterID reports, as a [*tenure.InvalidError], an id that no cluster

@@ -36,7 +36,15 @@ type Command struct {
 	// granted at once to that owner, as by an acquire with RequestID and TTL.
 	Successor string
 	Evidence  Evidence // Acquire; zero for none. A Release with a grant index in it ends a one-off tenure that nobody renews, and names no owner.
-	OneOff    bool     // Acquire: when the tenure ends it is forgotten, too, so that no record stays
+	OneOff    bool     // Acquire: as in [tenure.Ask]
+
+	Unrecorded bool // Acquire: as in [tenure.Ask]; version 2
+	Discard    bool // Acquire: as in [tenure.Ask]; version 2
+	// Prune makes a Release drop the record that Evidence names; the grant index of
+	// a free record is 0. The result is Released if a tenure ended, else Changed.
+	// Version 2.
+	Prune  bool
+	NoData bool // with Prune: as in [tenure.PruneRequest]
 
 	// Number, unless zero, stands for Key, Owner and Epoch in Renew, Release
 	// and Forget, and they are then not encoded. It does not count where there
@@ -44,6 +52,14 @@ type Command struct {
 	Number Number
 
 	Settings Settings // Cluster
+}
+
+// Version returns the oldest format version that can encode the command.
+func (c *Command) Version() uint8 {
+	if c.Kind == Acquire && (c.Unrecorded || c.Discard) || c.Kind == Release && c.Prune || c.Kind == Cluster && c.Settings.StopFloor {
+		return version2
+	}
+	return FirstVersion
 }
 
 // Evidence names what the proposing leader saw expire. An acquire that carries
@@ -69,7 +85,8 @@ type Settings struct {
 	EpochBase   uint64        // below all epochs; set together with ClusterID, 0 to [tenure.MaxEpoch] less 1
 	ClearMarker uint64        // clears the restore marker of this number, if it still stands
 	Version     uint8         // that entries and snapshots are written in from now on; it never goes down
-	ResumeFloor bool          // lets records be dropped and the forgotten floor rise again after a restore
+	ResumeFloor bool          // lets records be dropped and the forgotten floor rise
+	StopFloor   bool          // the opposite; version 2
 }
 
 // A Code is the outcome of a [Command].
@@ -130,6 +147,8 @@ type Result struct {
 	// Repeated says of a Forgotten command that it changed nothing: the
 	// forgotten epoch was this one already.
 	Repeated bool
+	// Expired says of a Released tenure that the leader ended it after its TTL.
+	Expired bool
 	// Previous is the tenure that a Granted command ended, with evidence or as
 	// its release, for watchers; zero if the key was free.
 	Previous Previous
@@ -216,7 +235,7 @@ func validate(text []byte, most int, check func(string) error) error {
 func Acquires(req tenure.AcquireRequest) (commands []Command, waits []time.Duration) {
 	commands = make([]Command, len(req.Asks))
 	for i, a := range req.Asks {
-		commands[i] = Command{Kind: Acquire, Key: a.Key, Owner: req.Owner, RequestID: a.RequestID, TTL: a.TTL, OneOff: a.OneOff}
+		commands[i] = Command{Kind: Acquire, Key: a.Key, Owner: req.Owner, RequestID: a.RequestID, TTL: a.TTL, OneOff: a.OneOff, Unrecorded: a.Unrecorded, Discard: a.Discard}
 		if a.Wait != 0 && waits == nil {
 			waits = make([]time.Duration, len(req.Asks))
 		}

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// DecodeEntry returns the commands of a log entry. [AppendEntry] makes the same
+// DecodeEntry returns the commands of a log entry. [AppendVersion] makes the same
 // bytes of them. The errors are those of [State.Apply]; what an entry makes it
 // allocate is bounded by [MaxCommands] and the entry's length.
 func DecodeEntry(entry []byte) ([]Command, error) {
@@ -53,17 +53,21 @@ func Peek(entry []byte) (first Command, n int, err error) {
 
 func (c *item) command(owner, successor string) Command {
 	return Command{
-		Kind:      c.kind,
-		Key:       string(c.key),
-		Owner:     owner,
-		RequestID: string(c.id),
-		Epoch:     c.epoch,
-		TTL:       time.Duration(c.ttl),
-		Evidence:  c.evidence,
-		OneOff:    c.oneOff,
-		Number:    c.number,
-		Successor: successor,
-		Settings:  c.settings,
+		Kind:       c.kind,
+		Key:        string(c.key),
+		Owner:      owner,
+		RequestID:  string(c.id),
+		Epoch:      c.epoch,
+		TTL:        time.Duration(c.ttl),
+		Evidence:   c.evidence,
+		OneOff:     c.oneOff,
+		Unrecorded: c.unrecorded,
+		Discard:    c.discard,
+		Prune:      c.prune,
+		NoData:     c.noData,
+		Number:     c.number,
+		Successor:  successor,
+		Settings:   c.settings,
 	}
 }
 
@@ -75,13 +79,17 @@ type texts struct{ key, owner, id []byte }
 type item struct {
 	kind Kind
 	texts
-	epoch     uint64
-	ttl       time.Duration
-	evidence  Evidence
-	oneOff    bool
-	number    Number
-	successor []byte
-	settings  Settings
+	epoch      uint64
+	ttl        time.Duration
+	evidence   Evidence
+	oneOff     bool
+	unrecorded bool
+	discard    bool
+	prune      bool
+	noData     bool
+	number     Number
+	successor  []byte
+	settings   Settings
 }
 
 // An items reads the commands of an entry one by one, and allocates nothing
@@ -94,7 +102,8 @@ type items struct {
 	rest   reading
 	start  reading // where the runs start
 
-	outside bool // the entry is of no leader
+	outside bool  // the entry is of no leader
+	version uint8 // of the entry
 
 	head  head
 	left  uint64 // items that the run still has
@@ -121,8 +130,8 @@ func CheckEntry(entry []byte) error {
 
 // checkVersion refuses what a newer program wrote.
 func checkVersion(version uint8) error {
-	if version < FirstVersion || version > FormatVersion {
-		return fmt.Errorf("%w: version %d, and this program knows %d to %d: use a newer one", ErrUnknown, version, FirstVersion, FormatVersion)
+	if version < FirstVersion || version > NewestVersion {
+		return fmt.Errorf("%w: version %d, and this program knows %d to %d: use a newer one", ErrUnknown, version, FirstVersion, NewestVersion)
 	}
 	return nil
 }
@@ -132,6 +141,7 @@ func (t *items) check(entry []byte) (int, error) {
 	if err := CheckEntry(entry); err != nil {
 		return 0, err
 	}
+	t.version = entry[0]
 	t.readOwners(entry[1 : len(entry)-crc32.Size])
 	t.rewind()
 	for t.next() {
@@ -191,7 +201,7 @@ func (t *items) next() bool {
 func (t *items) readHead() {
 	r := &t.rest
 	h := head{form: form(r.byte())}
-	if h.form == 0 || h.form >= formEnd {
+	if h.form == 0 || h.form >= formEnd || h.form == releasePruned && t.version < version2 {
 		r.fail("") // what it fails with is replaced
 		r.err = fmt.Errorf("%w: command of form %d", ErrUnknown, h.form)
 		h.form = changeCluster
@@ -208,8 +218,8 @@ func (t *items) readHead() {
 		t.item.ttl = r.duration(h.ttl)
 	}
 	if shape.kind == Acquire {
-		h.oneOff = r.flag()
-		t.item.oneOff = h.oneOff
+		h.flags = t.flags(askOneOff | askUnrecorded | askDiscard)
+		t.item.oneOff, t.item.unrecorded, t.item.discard = h.flags&askOneOff != 0, h.flags&askUnrecorded != 0, h.flags&askDiscard != 0
 	}
 	if h.form == acquireMarked {
 		h.marker = r.uvarint()
@@ -270,6 +280,9 @@ func (t *items) readItem() {
 		if r.evidence(&c.evidence); c.evidence.GrantIndex == 0 {
 			r.fail("evidence of no grant")
 		}
+	case releasePruned:
+		r.evidence(&c.evidence)
+		c.prune, c.noData = true, r.flag()
 	case releaseTo:
 		c.epoch = r.uvarint()
 		c.id = r.text()
@@ -300,7 +313,20 @@ func (t *items) readSettings() {
 	s.EpochBase = r.uvarint()
 	s.ClearMarker = r.uvarint()
 	s.Version = r.byte()
-	s.ResumeFloor = r.flag()
+	flags := t.flags(floorResume | floorStop)
+	s.ResumeFloor, s.StopFloor = flags&floorResume != 0, flags&floorStop != 0
+}
+
+// flags reads a byte of flags. Version 1 has only the lowest bit of each.
+func (t *items) flags(known byte) byte {
+	if t.version < version2 {
+		return byte(bit(t.rest.flag()))
+	}
+	flags := t.rest.byte()
+	if flags&^known != 0 {
+		t.rest.fail("unknown flags")
+	}
+	return flags
 }
 
 // evidence reads a tenure and its grant over those of the item before.

@@ -5,7 +5,9 @@
 //
 //   - A key has at most one tenure that stands, and the epochs of a key only
 //     rise from tenure to tenure, whatever was forgotten, dropped or restored.
-//   - A key's forgotten epoch never goes down.
+//   - A key's forgotten epoch never goes down, except that an unrecorded tenure
+//     ignores the floor and a key declared to have no data can be pruned.
+//   - From version 2, while the floor is stopped, only a key's own forget raises it.
 //   - A tenure is taken over only by an acquire that names the epoch and the
 //     grant index which stand at that moment.
 //   - The same log gives the same state, byte for byte: on every node, in every

@@ -8,11 +8,34 @@ import (
 	"time"
 )
 
-// FormatVersion is the newest version of entries and snapshots that this program
+// NewestVersion is the newest version of entries and snapshots that this program
 // knows. It reads all from [FirstVersion] on, for ever, and writes the one that
 // the cluster was finalized to, which all its members know: see
-// [Settings.Version].
+// [Settings.Version]. A later release may raise it.
+const NewestVersion = 2
+
+// FormatVersion is the same as [FirstVersion].
+//
+// Deprecated: use [NewestVersion].
 const FormatVersion = 1
+
+// version2 changes the rules for dropping records (see retention.go). In entries it
+// adds the form releasePruned and the flags askUnrecorded, askDiscard and floorStop.
+// In snapshots it adds flagPinned and a bit in each grant.
+const version2 = 2
+
+// Flags in the head of a run of acquires.
+const (
+	askOneOff = 1 << iota
+	askUnrecorded
+	askDiscard
+)
+
+// Flags at the end of a Cluster command.
+const (
+	floorResume = 1 << iota
+	floorStop
+)
 
 // FirstVersion is the version that every program knows.
 //
@@ -22,11 +45,11 @@ const FormatVersion = 1
 //
 //	entry  = version owners run* crc
 //	owners = count (length bytes)*       in order of their bytes, each once
-//	run    = form count [owner] [ttl] [one-off] [marker] [successor] item*count
+//	run    = form count [owner] [ttl] [flags] [marker] [successor] item*count
 //
 // A run is a longest sequence of commands that agree in all that its head
-// says: form, owner (its place among the owners), TTL in milliseconds, 1 for
-// acquires of one-off tenures and 0 for others, number of the restore marker, successor (as the owner). See [form] for what the items are. So there is one
+// says: form, owner (its place among the owners), TTL in milliseconds, the flags
+// of acquires, number of the restore marker, successor (as the owner). See [form] for what the items are. So there is one
 // encoding of any commands, and every other is refused.
 //
 // Whatever the version, an entry ends with this checksum.
@@ -49,9 +72,10 @@ const (
 	releaseNumber                  // numbers
 	forgetKey                      // key, epoch
 	forgetNumber                   // numbers
-	changeCluster                  // cluster id, largest TTL, epoch base, marker to clear, version, 1 to resume the floor
+	changeCluster                  // cluster id, largest TTL, epoch base, marker to clear, version, flags
 	releaseTo                      // key, epoch, the successor's request id
 	releaseExpired                 // key, evidence as in acquireExpired
+	releasePruned                  // key, evidence as in acquireExpired, 1 if the key has no data
 	formEnd
 )
 
@@ -75,6 +99,7 @@ var shapes = [formEnd]shape{
 	changeCluster:  {kind: Cluster},
 	releaseTo:      {kind: Release, owner: true, ttl: true},
 	releaseExpired: {kind: Release},
+	releasePruned:  {kind: Release},
 }
 
 // A head is what the items of a run share.
@@ -82,7 +107,7 @@ type head struct {
 	form   form
 	owner  uint64 // its place among the entry's owners
 	ttl    uint64 // milliseconds
-	oneOff bool
+	flags  byte
 	marker uint64
 	next   uint64 // the successor's place among the owners
 }
@@ -101,6 +126,8 @@ func formOf(c *Command) (form, error) {
 		return 0, fmt.Errorf("acquire of %q: its evidence names a tenure and the restore marker", c.Key)
 	case c.Kind == Cluster:
 		return changeCluster, nil
+	case c.Kind == Release && c.Prune:
+		return releasePruned, nil
 	case c.Kind == Release && c.Successor != "":
 		return releaseTo, nil
 	case c.Kind == Release && c.Evidence.GrantIndex != 0:
@@ -136,9 +163,17 @@ func wholeMilliseconds(ttl time.Duration) (uint64, error) {
 // castagnoli is the polynomial of CRC32C, which processors compute.
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// AppendEntry is [AppendVersion] with the first version.
+// AppendEntry is [AppendVersion] with the oldest version that can encode the commands.
 func AppendEntry(dst []byte, commands []Command) ([]byte, error) {
-	return AppendVersion(dst, FirstVersion, commands)
+	return appendEntry(dst, versionFor(commands), commands)
+}
+
+func versionFor(commands []Command) uint8 {
+	version := uint8(FirstVersion)
+	for i := range commands {
+		version = max(version, commands[i].Version())
+	}
+	return version
 }
 
 // AppendVersion appends the log entry with these commands to dst. Equal commands
@@ -147,8 +182,16 @@ func AppendEntry(dst []byte, commands []Command) ([]byte, error) {
 // Values out of bounds are written as they are, and [State.Apply] answers them
 // with [Invalid]. Only what the encoding has no place for is an error: an
 // unknown kind, a TTL that is negative or not in whole milliseconds, evidence of
-// two kinds at once, a number without a serial, more than [MaxCommands].
+// two kinds at once, a number without a serial, more than [MaxCommands], a command
+// of a later version.
 func AppendVersion(dst []byte, version uint8, commands []Command) ([]byte, error) {
+	if needed := versionFor(commands); needed > max(version, FirstVersion) {
+		return dst, fmt.Errorf("entry of version %d: a command needs version %d", version, needed)
+	}
+	return appendEntry(dst, version, commands)
+}
+
+func appendEntry(dst []byte, version uint8, commands []Command) ([]byte, error) {
 	if len(commands) > MaxCommands {
 		return dst, fmt.Errorf("entry of %d commands: must be at most %d", len(commands), MaxCommands)
 	}
@@ -219,7 +262,9 @@ func headOf(c *Command, owners []string) (head, error) {
 	if f == changeCluster {
 		_, err = wholeMilliseconds(c.Settings.LargestTTL)
 	}
-	h.oneOff = c.Kind == Acquire && c.OneOff
+	if c.Kind == Acquire {
+		h.flags = byte(askOneOff*bit(c.OneOff) | askUnrecorded*bit(c.Unrecorded) | askDiscard*bit(c.Discard))
+	}
 	if f == acquireMarked {
 		h.marker = c.Evidence.Marker
 	}
@@ -244,7 +289,7 @@ func appendRun(out []byte, h head, run []Command) []byte {
 		out = binary.AppendUvarint(out, h.ttl)
 	}
 	if shapes[h.form].kind == Acquire {
-		out = append(out, byte(bit(h.oneOff)))
+		out = append(out, h.flags)
 	}
 	if h.form == acquireMarked {
 		out = binary.AppendUvarint(out, h.marker)
@@ -275,6 +320,8 @@ func appendItem(out []byte, f form, c *Command, before uint64) []byte {
 		return appendEvidence(appendText(out, c.RequestID), c.Evidence, before)
 	case releaseExpired:
 		return appendEvidence(out, c.Evidence, before)
+	case releasePruned:
+		return append(appendEvidence(out, c.Evidence, before), byte(bit(c.NoData)))
 	case releaseTo:
 		return appendText(binary.AppendUvarint(out, c.Epoch), c.RequestID)
 	default:
@@ -292,7 +339,7 @@ func appendSettings(out []byte, s *Settings) []byte {
 	out = binary.AppendUvarint(out, s.EpochBase)
 	out = binary.AppendUvarint(out, s.ClearMarker)
 	out = append(out, s.Version)
-	return append(out, byte(bit(s.ResumeFloor)))
+	return append(out, byte(floorResume*bit(s.ResumeFloor)|floorStop*bit(s.StopFloor)))
 }
 
 func appendText[T string | []byte](out []byte, text T) []byte {

@@ -215,7 +215,7 @@ func TestDecodeEntryRefuses(t *testing.T) {
 		{"nothing", nil, ErrChecksum},
 		{"only a checksum", sealed(), ErrChecksum},
 		{"another checksum", []byte{1, 0, 0, 0, 0, 0}, ErrChecksum},
-		{"another version", text("\x02\x00"), ErrUnknown},
+		{"another version", text("\x03\x00"), ErrUnknown},
 		{"no owners", text("\x01"), ErrMalformed},
 		{"owners cut off", text("\x01\x02\x01a"), ErrMalformed},
 		{"owners out of order", text("\x01\x02\x01b\x01a" + "\x09\x02\x00\x01k\x01\x01k\x01" + "\x09\x01\x01\x01k\x01"), ErrMalformed},
@@ -325,11 +325,11 @@ func mustApply(t failer, s *State, index uint64, commands []Command) []Result {
 }
 
 // golden compares with the bytes in testdata/golden, kept as a hex dump so that
-// a change can be read; -rewrite writes them.
+// a change can be read; -rewrite creates a missing file.
 func golden(t *testing.T, name string, got []byte) {
 	t.Helper()
 	file := "testdata/golden/" + name + ".hex"
-	if *rewrite {
+	if _, err := os.Stat(file); *rewrite && err != nil {
 		if err := os.WriteFile(file, []byte(hex.Dump(got)), 0o644); err != nil {
 			t.Fatal(err)
 		}
@@ -373,6 +373,8 @@ func FuzzEntry(f *testing.F) {
 		f.Fatal(err)
 	}
 	f.Add(entry[:len(entry)-4])
+	entry = goldenBytes(f, "entry-v2")
+	f.Add(entry[:len(entry)-4])
 	for i := range everyForm {
 		entry, err := AppendEntry(nil, everyForm[i:i+1])
 		if err != nil {
@@ -384,6 +386,9 @@ func FuzzEntry(f *testing.F) {
 		entry := sealed(bytes.Clone(body)...)
 		commands, err := DecodeEntry(entry)
 		s := newBusyState(t)
+		if entry[0] == version2 {
+			mustApply(t, s, s.Index()+1, []Command{{Kind: Cluster, Settings: Settings{Version: version2}}})
+		}
 		before := s.Checksum()
 		results, applied := s.Apply(s.Index()+1, entry, nil)
 		if err != nil {
@@ -392,7 +397,7 @@ func FuzzEntry(f *testing.F) {
 			}
 			return
 		}
-		if again, err := AppendEntry(nil, commands); err != nil || !bytes.Equal(again, entry) {
+		if again, err := AppendVersion(nil, entry[0], commands); err != nil || !bytes.Equal(again, entry) {
 			t.Fatalf("%x\nis encoded anew, %v, as\n%x", entry, err, again)
 		}
 		if applied != nil || len(results) != len(commands) {
@@ -409,6 +414,7 @@ func FuzzRestore(f *testing.F) {
 	f.Add(snapshotBytes(f, New()))
 	f.Add(snapshotBytes(f, newBusyState(f)))
 	f.Add(goldenBytes(f, "snapshot-v1"))
+	f.Add(goldenBytes(f, "snapshot-v2"))
 	f.Fuzz(func(t *testing.T, snapshot []byte) {
 		for _, snapshot := range [][]byte{snapshot, resealed(snapshot)} {
 			s, err := Restore(bytes.NewReader(snapshot))

@@ -16,6 +16,7 @@ type Lookup struct {
 	Number     Number        // of the present or the last tenure, zero if the key has no record
 	GrantIndex uint64        // of the tenure that stands, 0 if none does
 	TTL        time.Duration // of the tenure that stands, 0 if none does
+	Unrecorded bool          // the tenure that stands cannot be forgotten
 }
 
 // Lookup returns what stands for a key. It allocates nothing: the key's string
@@ -80,7 +81,7 @@ func (s *State) OneOffs() int { return s.oneOffs }
 // up to, and without, another, until it returns false.
 func (s *State) EachOneOff(from, to uint32, f func(Lookup) bool) {
 	for slot := from; slot < min(to, s.Slots()); slot++ {
-		if _, t := s.at(slot); t != nil && t.oneOff && s.held(slot) && !f(s.describe(slot, string(s.key(slot)))) {
+		if _, t := s.at(slot); t != nil && t.mode.oneOff() && s.held(slot) && !f(s.describe(slot, string(s.key(slot)))) {
 			return
 		}
 	}
@@ -106,7 +107,7 @@ func (s *State) describe(slot uint32, key string) Lookup {
 	t.into(&l.Record)
 	if g := s.grant(slot); g.index != 0 {
 		l.Record.Held = true
-		l.GrantIndex, l.TTL = g.index, g.duration()
+		l.GrantIndex, l.TTL, l.Unrecorded = g.index, g.duration(), g.mode.unrecorded()
 	}
 	return l
 }

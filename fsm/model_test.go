@@ -20,6 +20,8 @@ type model struct {
 	base    uint64
 	marked  bool
 	frozen  bool
+	pinned  bool
+	version uint8
 }
 
 type modelRecord struct {
@@ -28,6 +30,7 @@ type modelRecord struct {
 	owner, request   string
 	epoch, forgotten uint64
 	held, oneOff     bool
+	unrecorded       bool
 	ttl              time.Duration
 	grant            uint64
 }
@@ -44,9 +47,10 @@ type verdict struct {
 	key      string      // "" if nothing is known of what a number named
 	previous Previous
 	repeated bool // a forget that changed nothing
+	expired  bool
 }
 
-func newModel() *model { return &model{records: map[string]*modelRecord{}} }
+func newModel() *model { return &model{version: FirstVersion, records: map[string]*modelRecord{}} }
 
 func (m *model) apply(index uint64, c Command) verdict {
 	if c.Kind == Cluster {
@@ -65,11 +69,16 @@ func (m *model) apply(index uint64, c Command) verdict {
 	if c.Successor != "" && (m.invalidAcquire(next) || tenure.ValidateEpoch(c.Epoch) != nil) {
 		return verdict{code: Invalid}
 	}
+	if c.Prune {
+		return m.prune(c)
+	}
 	if c.Kind == Release && c.Evidence != (Evidence{}) {
 		if r := m.records[c.Key]; r == nil || !r.oneOff || (Evidence{Epoch: r.epoch, GrantIndex: r.grant}) != c.Evidence {
 			return verdict{code: Lost, record: m.standsFor(c.Key), key: c.Key}
 		}
-		return m.vacate(c.Key)
+		v := m.vacate(c.Key)
+		v.expired = true
+		return v
 	}
 	key, ok, v := m.standing(c)
 	if !ok {
@@ -80,7 +89,7 @@ func (m *model) apply(index uint64, c Command) verdict {
 		if r.owner == next.Owner && r.request == next.RequestID {
 			return verdict{code: Invalid}
 		}
-		next.OneOff = r.oneOff
+		next.OneOff, next.Unrecorded = r.oneOff, r.unrecorded
 		return m.grant(index, next)
 	}
 	switch c.Kind {
@@ -88,6 +97,9 @@ func (m *model) apply(index uint64, c Command) verdict {
 		r.ttl, r.grant = max(r.ttl, c.TTL), index
 		return verdict{code: Renewed, record: *r, key: key}
 	case Forget:
+		if r.unrecorded {
+			return verdict{code: Invalid}
+		}
 		repeated := r.forgotten == r.epoch
 		r.forgotten = r.epoch
 		return verdict{code: Forgotten, record: *r, key: key, repeated: repeated}
@@ -98,10 +110,10 @@ func (m *model) apply(index uint64, c Command) verdict {
 func (m *model) vacate(key string) verdict {
 	r := m.records[key]
 	bare := r.oneOff && r.forgotten <= m.floor
-	if r.oneOff {
+	if r.oneOff && m.version == 1 {
 		r.forgotten = r.epoch
 	}
-	r.held, r.oneOff, r.ttl, r.grant = false, false, 0, 0
+	r.free()
 	v := verdict{code: Released, record: *r, key: key}
 	if bare {
 		m.spent = max(m.spent, r.epoch)
@@ -112,7 +124,31 @@ func (m *model) vacate(key string) verdict {
 	return v
 }
 
+func (r *modelRecord) free() {
+	r.held, r.oneOff, r.unrecorded, r.ttl, r.grant = false, false, false, 0, 0
+}
+
+func (m *model) prune(c Command) verdict {
+	r := m.records[c.Key]
+	if r == nil || (Evidence{Epoch: r.epoch, GrantIndex: r.grant}) != c.Evidence || !c.NoData && r.forgotten != m.floor {
+		return verdict{code: Lost, record: m.standsFor(c.Key), key: c.Key}
+	}
+	if !c.NoData {
+		m.frozen, m.pinned = true, true
+	}
+	m.spent = max(m.spent, r.epoch)
+	delete(m.records, c.Key)
+	if !r.held {
+		return verdict{code: Changed}
+	}
+	r.free()
+	return verdict{code: Released, record: *r, key: c.Key, expired: true}
+}
+
 func (m *model) change(s Settings) verdict {
+	if s.ResumeFloor && (s.StopFloor || m.pinned) {
+		return verdict{code: Invalid}
+	}
 	raised := s.ClusterID == "" && s.LargestTTL != 0
 	if raised && (m.id == "" || s.LargestTTL < m.largest || tenure.ValidateTTL(s.LargestTTL, tenure.MaxTTL) != nil) ||
 		s.ClusterID != "" && s.LargestTTL != 0 && tenure.ValidateTTL(s.LargestTTL, tenure.MaxTTL) != nil {
@@ -126,7 +162,9 @@ func (m *model) change(s Settings) verdict {
 			return verdict{code: Invalid}
 		}
 		m.id, m.largest, m.base = s.ClusterID, s.LargestTTL, s.EpochBase
+		m.frozen = s.Version == 2
 	}
+	m.version, m.frozen = max(m.version, s.Version), m.frozen || s.StopFloor
 	if raised {
 		m.largest = s.LargestTTL
 	}
@@ -186,6 +224,11 @@ func (m *model) grant(index uint64, c Command) verdict {
 		return verdict{code: Invalid}
 	}
 	r := m.records[c.Key]
+	fresh := r == nil || r.oneOff && r.forgotten <= m.floor
+	oneOff := c.Discard || (c.OneOff || c.Unrecorded) && (fresh || m.version == 1)
+	if fresh && c.Unrecorded {
+		start.forgotten = 0
+	}
 	if r == nil {
 		r = &modelRecord{slot: m.lowestSlot()}
 		m.records[c.Key] = r
@@ -196,7 +239,7 @@ func (m *model) grant(index uint64, c Command) verdict {
 	*r = modelRecord{
 		slot: r.slot, serial: m.serials, owner: c.Owner, request: c.RequestID,
 		epoch: max(start.epoch, m.base) + 1, forgotten: start.forgotten,
-		held: true, oneOff: c.OneOff, ttl: c.TTL, grant: index,
+		held: true, oneOff: oneOff, unrecorded: c.Unrecorded, ttl: c.TTL, grant: index,
 	}
 	if c.Evidence.Marker != 0 {
 		m.marked = false
@@ -253,8 +296,11 @@ func (m *model) end(base uint64, id string) *model {
 	n := *m
 	n.records = map[string]*modelRecord{}
 	for key, r := range m.records {
+		if m.version == 2 && r.oneOff && r.forgotten <= m.floor {
+			continue
+		}
 		ended := *r
-		ended.held, ended.oneOff, ended.grant, ended.ttl = false, false, 0, 0
+		ended.free()
 		n.records[key] = &ended
 	}
 	n.id, n.base, n.marked, n.frozen = id, base, true, true
@@ -283,9 +329,16 @@ func (w *world) command(t *rapid.T) Command {
 	case Acquire:
 		c.TTL, c.Evidence, c.Epoch = drawTTL(t), w.evidence(t, c.Key), 0
 		c.OneOff = rapid.Bool().Draw(t, "one-off")
+		if w.model.version == 2 {
+			flags := rapid.SampledFrom([]int{0, 0, 1, 2, 3}).Draw(t, "flags")
+			c.Unrecorded, c.Discard = flags&1 != 0, flags&2 != 0
+		}
 	case Renew:
 		c.TTL, c.RequestID = drawTTL(t), ""
 	case Release:
+		if e := w.evidence(t, c.Key); w.model.version == 2 && e.Epoch != 0 && rapid.Bool().Draw(t, "prune") {
+			return Command{Kind: Release, Key: c.Key, Evidence: e, Prune: true, NoData: rapid.Bool().Draw(t, "no data")}
+		}
 		if e := w.evidence(t, c.Key); e.GrantIndex != 0 && rapid.Bool().Draw(t, "expired") {
 			return Command{Kind: Release, Key: c.Key, Evidence: e}
 		}
@@ -337,6 +390,9 @@ func (w *world) settings(t *rapid.T) Settings {
 		{ClearMarker: w.model.base},
 		{ClearMarker: w.model.base + 1},
 		{ResumeFloor: true},
+		{Version: 2},
+		{StopFloor: w.model.version == 2},
+		{StopFloor: w.model.version == 2, ResumeFloor: true},
 		{ResumeFloor: true, ClearMarker: w.model.base},
 	}).Draw(t, "settings")
 }

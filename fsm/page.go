@@ -39,7 +39,7 @@ type row struct {
 	ttl    uint32 // milliseconds; counts only while the tenure stands
 	keyLen uint16
 	idLen  uint8
-	oneOff bool           // counts only while the tenure stands
+	mode   mode           // counts only while the tenure stands
 	short  [shortKey]byte // the key, if it has room
 }
 
@@ -58,10 +58,21 @@ func (e *epochs) into(r *Record) { r.Epoch, r.ForgottenAtEpoch = e.epoch, e.forg
 
 // A grant is the newest one of a tenure that stands; zero if none does.
 type grant struct {
-	index  uint64
-	ttl    uint32 // milliseconds
-	oneOff bool   // the record goes with the tenure
+	index uint64
+	ttl   uint32 // milliseconds
+	mode  mode
 }
+
+// A mode is how a tenure differs from an ordinary one.
+type mode uint8
+
+const (
+	modeOneOff     mode = 1 << iota // the record is dropped with the tenure
+	modeUnrecorded                  // the tenure cannot be forgotten
+)
+
+func (m mode) oneOff() bool     { return m&modeOneOff != 0 }
+func (m mode) unrecorded() bool { return m&modeUnrecorded != 0 }
 
 func (g grant) duration() time.Duration { return time.Duration(g.ttl) * time.Millisecond }
 
@@ -189,9 +200,13 @@ type owners struct {
 	seed       sipKey
 	records    []uint32 // how many name the owner
 	holding    []uint32 // how many of them are of tenures that stand
+	size       int      // estimated bytes of heap
 	numbers    slots
 	index      index
 }
+
+// ownerSize is the heap that an owner uses in addition to its name.
+const ownerSize = 48
 
 // find returns the number of an owner that a record names.
 func (o *owners) find(name []byte) (uint32, bool) {
@@ -209,6 +224,7 @@ func (o *owners) enter(name []byte) uint32 {
 	if !known {
 		owner = o.numbers.take()
 		o.set(owner, string(name))
+		o.size += ownerSize + len(name)
 		o.index.insert(hash(o.seed, name), owner)
 	}
 	o.records[owner]++
@@ -223,6 +239,7 @@ func (o *owners) leave(owner uint32) bool {
 		return true
 	}
 	known := o.index.remove(hash(o.seed, o.name(owner)), owner)
+	o.size -= ownerSize + len(o.name(owner))
 	o.set(owner, "")
 	if o.numbers.give(owner) {
 		o.names[owner/pageSize] = nil

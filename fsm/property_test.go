@@ -62,6 +62,7 @@ func newWorld() *world {
 func (w *world) found(t *rapid.T) {
 	w.start = snapshotBytes(t, w.state)
 	w.apply(t, []Command{{Kind: Cluster, Settings: Settings{ClusterID: "c0", LargestTTL: largestDrawn,
+		Version:   rapid.Uint8Range(0, NewestVersion).Draw(t, "version"),
 		EpochBase: rapid.SampledFrom([]uint64{0, 1 << 37}).Draw(t, "base")}}})
 }
 
@@ -70,7 +71,7 @@ func (w *world) entry(t *rapid.T) {
 }
 
 func (w *world) apply(t *rapid.T, commands []Command) {
-	entry, err := AppendEntry(nil, commands)
+	entry, err := AppendVersion(nil, w.state.Version(), commands)
 	if err != nil {
 		t.Fatalf("encode %+v: %v", commands, err)
 	}
@@ -83,6 +84,9 @@ func (w *world) apply(t *rapid.T, commands []Command) {
 	for i, c := range commands {
 		v := w.model.apply(w.index, c)
 		w.compare(t, c, v, results[i])
+		if c.NoData || c.Unrecorded {
+			delete(w.forgot, c.Key) // both may lower it
+		}
 		if v.code == Granted {
 			w.numbers = append(w.numbers, results[i].Number)
 			if v.record.epoch <= w.epochs[c.Key] {
@@ -94,7 +98,7 @@ func (w *world) apply(t *rapid.T, commands []Command) {
 }
 
 func (w *world) compare(t *rapid.T, c Command, v verdict, r Result) {
-	want := Result{Kind: c.Kind, Code: v.code, Previous: v.previous, Repeated: v.repeated}
+	want := Result{Kind: c.Kind, Code: v.code, Previous: v.previous, Repeated: v.repeated, Expired: v.expired}
 	if v.code != Invalid && v.code != Changed {
 		want.Record = v.record.told(v.key)
 		want.TTL, want.GrantIndex = v.record.ttl, v.record.grant
@@ -151,6 +155,7 @@ func (w *world) checkKey(t *rapid.T, key string, l Lookup) {
 		Known:      w.model.records[key] != nil,
 		GrantIndex: r.grant,
 		TTL:        r.ttl,
+		Unrecorded: r.unrecorded,
 	}
 	if want.Known {
 		want.Number = Number{Slot: r.slot, Serial: r.serial}

@@ -77,7 +77,7 @@ func (in *restoring) readGlobals() error {
 	g.window = in.duration(in.uvarint(), tenure.MaxTTL)
 	g.index, g.serials, g.floor, g.base = in.uvarint(), in.uvarint(), in.uvarint(), in.uvarint()
 	flags := in.byte()
-	g.marked, g.frozen = flags&flagMarked != 0, flags&flagFrozen != 0
+	g.marked, g.frozen, g.pinned = flags&flagMarked != 0, flags&flagFrozen != 0, flags&flagPinned != 0
 	if flags&flagSpent != 0 {
 		if g.spent = in.uvarint(); g.spent == 0 {
 			in.fail("a one-off epoch of 0")
@@ -89,7 +89,8 @@ func (in *restoring) readGlobals() error {
 		in.fail("cluster id %q with a largest ttl of %v", g.clusterID, g.largest)
 	case !bootstrapped && (g.largest != 0 || g.serials != 0 || g.floor != 0 || g.spent != 0 || g.base != 0):
 		in.fail("a cluster without an id that has granted something")
-	case flags >= flagEnd, (g.marked || g.frozen || g.window != 0) && g.base == 0:
+	case flags >= flagEnd, g.pinned && (!g.frozen || g.version < version2),
+		(g.marked || g.window != 0 || g.frozen && g.version < version2) && g.base == 0:
 		in.fail("flags %#x and window %v with epoch base %d", flags, g.window, g.base)
 	case max(g.floor, g.spent, g.base) > tenure.MaxEpoch:
 		in.fail("forgotten floor %d, one-off epoch %d, epoch base %d: at most %d is allowed", g.floor, g.spent, g.base, uint64(tenure.MaxEpoch))
@@ -110,8 +111,8 @@ func (in *restoring) readRecord(slot uint32) error {
 	}
 	if ago := in.uvarint(); ago != 0 {
 		g.index = in.state.index - (ago - 1)
-		ttl := in.uvarint()
-		g.ttl, g.oneOff = milliseconds(in.duration(ttl>>1, in.state.largest)), ttl&1 != 0
+		word, bits := in.uvarint(), in.state.modeBits()
+		g.ttl, g.mode = milliseconds(in.duration(word>>bits, in.state.largest)), mode(word&(1<<bits-1))
 	}
 	if in.err == nil {
 		in.checkRecord(t, e, g)

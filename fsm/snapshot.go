@@ -25,7 +25,7 @@ import (
 //	owner    = its place among the owners so far [length bytes, if it is the next]
 //	grant    = 0 if no tenure stands, else
 //	           index of the newest entry less grant index, plus 1; TTL in milliseconds
-//	           times 2, plus 1 if it is one-off
+//	           shifted left by modeBits, plus the mode
 //
 // The records are in order of their slots. The checksum is the state's
 // ([State.Checksum]) and the CRC32C is of all bytes before it; both have their
@@ -37,8 +37,17 @@ const (
 	flagMarked = 1 << iota
 	flagFrozen
 	flagSpent
+	flagPinned // version 2
 	flagEnd
 )
+
+// modeBits returns how many bits the mode of a grant has in a snapshot.
+func (g *globals) modeBits() int {
+	if g.version < version2 {
+		return 1
+	}
+	return 2
+}
 
 // A Snapshot is what a state was at one moment. It can be written on another
 // goroutine while the state goes on.
@@ -154,7 +163,7 @@ func (g *globals) appendGlobals(out []byte) []byte {
 	for _, number := range [...]uint64{g.index, g.serials, g.floor, g.base} {
 		out = binary.AppendUvarint(out, number)
 	}
-	out = append(out, byte(flagMarked*bit(g.marked)|flagFrozen*bit(g.frozen)|flagSpent*bit(g.spent != 0)))
+	out = append(out, byte(flagMarked*bit(g.marked)|flagFrozen*bit(g.frozen)|flagSpent*bit(g.spent != 0)|flagPinned*bit(g.pinned)))
 	if g.spent != 0 {
 		out = binary.AppendUvarint(out, g.spent)
 	}
@@ -181,7 +190,7 @@ func (sn *Snapshot) appendRecord(t *writing, slot uint32) {
 		out = append(out, 0)
 	} else {
 		out = binary.AppendUvarint(out, sn.index-g.index+1)
-		out = binary.AppendUvarint(out, uint64(g.ttl)<<1|bit(g.oneOff))
+		out = binary.AppendUvarint(out, uint64(g.ttl)<<sn.modeBits()|uint64(g.mode))
 	}
 	t.buffer = out
 }
@@ -190,6 +199,7 @@ func (sn *Snapshot) appendRecord(t *writing, slot uint32) {
 // an old one. Grants that the old cluster made later are unknown to it, so
 //
 //   - every tenure is ended: its number, epoch and request id are all lost;
+//   - from version 2, one-off tenures leave no record;
 //   - every later epoch is above base;
 //   - the restore marker, whose number is base, stands for an unknown tenure of
 //     every key;
@@ -217,9 +227,10 @@ func (s *State) Ended(base uint64, clusterID string, window time.Duration, optio
 		marked:    true,
 		window:    window,
 		frozen:    true,
+		pinned:    s.pinned,
 	}
 	for slot := range s.Slots() {
-		if _, t := s.at(slot); t != nil {
+		if _, t := s.at(slot); t != nil && (s.version < version2 || !s.transient(slot)) {
 			n.slots.takeAt(slot)
 			n.create(slot, texts{s.key(slot), []byte(s.owners.name(t.owner)), s.id(slot)}, t.epochs, grant{})
 		}

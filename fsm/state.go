@@ -20,6 +20,7 @@ type State struct {
 	table
 	sum     uint64 // of all records, see checksum.go
 	records int    // in use
+	text    int    // bytes of their keys and request ids outside the rows
 	holding int    // of them, those whose tenure stands
 	oneOffs int    // of those, the ones whose record goes with it
 
@@ -44,7 +45,8 @@ type globals struct {
 	base      uint64        // every later tenure's epoch is above it; numbers the restore marker
 	marked    bool          // the restore marker stands
 	window    time.Duration // how long after a restore the tenures that nobody here knows may last
-	frozen    bool          // since a restore: no record is dropped, and the floor stands still
+	frozen    bool          // the floor is stopped, and forgotten keys keep their records
+	pinned    bool          // frozen permanently: pruned keys rely on the floor
 }
 
 // A table is the records by slot.
@@ -76,6 +78,12 @@ func New(options ...Option) *State {
 
 // Len returns how many records there are, and how many of them are held.
 func (s *State) Len() (records, held int) { return s.records, s.holding }
+
+// Size estimates the bytes of heap that the records use.
+func (s *State) Size() int64 {
+	const recordSize = 96 // row, grant index and index cells
+	return int64(s.records)*recordSize + int64(s.text+s.text/8+s.owners.size)
+}
 
 // Holds returns how many tenures of an owner stand.
 func (s *State) Holds(owner string) int {
@@ -147,7 +155,7 @@ func (t *table) grant(slot uint32) grant {
 	p := &t.pages[slot/pageSize]
 	if index := p.hot[slot%pageSize]; index != 0 {
 		r := &p.rows[slot%pageSize]
-		return grant{index: index, ttl: r.ttl, oneOff: r.oneOff}
+		return grant{index: index, ttl: r.ttl, mode: r.mode}
 	}
 	return grant{}
 }
@@ -211,8 +219,9 @@ func (s *State) replace(slot uint32, t texts, e epochs, g grant) {
 func (s *State) fill(slot uint32, t texts, e epochs) {
 	p := &s.pages[slot/pageSize]
 	p.writableCold(s.generation)
-	p.name(slot%pageSize, t.key, t.id)
 	r := &p.rows[slot%pageSize]
+	s.text += int(textLen(len(t.key), len(t.id))) - int(r.textLen())
+	p.name(slot%pageSize, t.key, t.id)
 	r.owner = s.owners.enter(t.owner)
 	r.epochs = e
 	s.sum += s.coldTerm(slot)
@@ -241,15 +250,15 @@ func (s *State) setGrant(slot uint32, to grant) {
 		s.holding += more
 		s.owners.holding[s.row(slot).owner] += uint32(more)
 	}
-	s.oneOffs += int(bit(to.oneOff)) - int(bit(old.oneOff))
+	s.oneOffs += int(bit(to.mode.oneOff())) - int(bit(old.mode.oneOff()))
 	s.sum += grantTerm(slot, to) - grantTerm(slot, old)
 	p := &s.pages[slot/pageSize]
 	p.writableHot(s.generation)
 	p.hot[slot%pageSize] = to.index
-	if r := &p.rows[slot%pageSize]; to.index != 0 && (r.ttl != to.ttl || r.oneOff != to.oneOff) {
+	if r := &p.rows[slot%pageSize]; to.index != 0 && (r.ttl != to.ttl || r.mode != to.mode) {
 		p.writableCold(s.generation)
 		r = &p.rows[slot%pageSize]
-		r.ttl, r.oneOff = to.ttl, to.oneOff
+		r.ttl, r.mode = to.ttl, to.mode
 	}
 }
 
@@ -263,6 +272,7 @@ func (s *State) drop(slot uint32) {
 	s.leave(s.row(slot).owner)
 	p := &s.pages[slot/pageSize]
 	p.writableCold(s.generation)
+	s.text -= int(s.row(slot).textLen())
 	p.unname(slot % pageSize)
 	p.rows[slot%pageSize] = row{}
 	s.records--
@@ -283,7 +293,7 @@ func (s *State) Checksum() uint64 { return s.sum + s.globals.term() }
 
 func (g *globals) term() uint64 {
 	h := hash(fixedKey, g.clusterID)
-	for _, word := range [...]uint64{uint64(g.largest), uint64(g.window), g.index, g.serials, g.floor, g.base, g.spent<<1 | bit(g.marked), bit(g.frozen)} {
+	for _, word := range [...]uint64{uint64(g.largest), uint64(g.window), g.index, g.serials, g.floor, g.base, g.spent<<1 | bit(g.marked), bit(g.pinned)<<1 | bit(g.frozen)} {
 		h = mix(h + word)
 	}
 	return h
@@ -308,7 +318,7 @@ func grantTerm(slot uint32, g grant) uint64 {
 	if g.index == 0 {
 		return 0
 	}
-	return mix(mix(g.index+0x9e3779b97f4a7c15) + (uint64(slot)<<32 | bit(g.oneOff)<<31 | uint64(g.ttl)))
+	return mix(mix(g.index+0x9e3779b97f4a7c15) + (uint64(slot)<<32 | bit(g.mode.oneOff())<<31 | bit(g.mode.unrecorded())<<30 | uint64(g.ttl)))
 }
 
 func bit(b bool) uint64 {

@@ -101,14 +101,19 @@ type Option uint8
 
 const (
 	// OneOff is for a key that may never come again and has no durable copies: a
-	// lock for a job that is done once. When its tenure ends it is forgotten, too,
-	// so that the cluster keeps no record of it, also where its holder died.
+	// lock for a job that is done once. The tenure leaves no record, even if its
+	// holder dies. A key that has a record keeps it; see [tenure.Ask].
 	OneOff Option = 1 << iota
 	// Presence is for a key that is of use as long as it is held, also if nobody asks
 	// its gate: it says that this process is there, or requests for it are rare. A lease
 	// that was resumed after an outage is otherwise released if nobody asks its gate for a
 	// TTL.
 	Presence
+	// Unrecorded is OneOff for a key that has durable copies. The lease ignores the
+	// forgotten floor and cannot be forgotten, so the data store has to record
+	// deletions. Pass it with every acquire of the key. On a cluster that is not
+	// finalized the acquire fails with [tenure.ErrNotFinalized].
+	Unrecorded
 )
 
 func all(options []Option) (set Option) {
@@ -224,7 +229,7 @@ func (h *Holder) ask(ctx context.Context, acquisitions []*acquisition, n int) {
 	var longest time.Duration
 	req := tenure.AcquireRequest{Owner: h.owner, Asks: make([]tenure.Ask, len(acquisitions))}
 	for i, a := range acquisitions {
-		req.Asks[i] = tenure.Ask{Key: a.key, RequestID: a.id, TTL: h.cadence.ttl, OneOff: a.options&OneOff != 0}
+		req.Asks[i] = tenure.Ask{Key: a.key, RequestID: a.id, TTL: h.cadence.ttl, OneOff: a.options&OneOff != 0, Unrecorded: a.options&Unrecorded != 0}
 		if a.wait {
 			req.Asks[i].Wait = waitFor(ctx)
 			longest = max(longest, req.Asks[i].Wait)
@@ -409,7 +414,7 @@ func (h *Holder) makeLease(a *acquisition, g tenure.Grant, sentAt time.Duration)
 		key:       a.key,
 		epoch:     g.Record.Epoch,
 		forgotten: g.Record.ForgottenAtEpoch,
-		presence:  a.options&Presence != 0,
+		options:   a.options,
 		done:      make(chan struct{}),
 		granted:   g.TTL,
 		fence:     h.cadence.fence(sentAt, g.TTL),

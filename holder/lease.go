@@ -20,7 +20,7 @@ type Lease struct {
 	key       string
 	epoch     uint64
 	forgotten uint64
-	presence  bool // nobody has to ask the gate
+	options   Option
 	gate      gate
 	bound     atomic.Pointer[boundContext] // nil until somebody asks for it, and once the gate has closed
 	done      chan struct{}                // closed when phase becomes over

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"example.com/tenure"
+	"example.com/tenure/internal/invalid"
 	"example.com/tenure/internal/outcome"
 )
 
@@ -45,11 +46,14 @@ func (l *Lease) ReleaseTo(ctx context.Context, successor tenure.Successor) error
 }
 
 // ReleaseForgotten is Release for a key without durable copies, or with none
-// that anybody will want to read: the same log entry forgets them, and the
-// cluster keeps no record of the key. nil says that the tenure is over, and no
+// that anybody will want to read: the same log entry forgets them. The key keeps its
+// record while the forgotten floor is stopped; [OneOff] leaves none. nil says that the tenure is over, and no
 // more: where it had ended before, its copies were not forgotten. Copies that
 // have to be dead are forgotten with [Lease.Forget] first.
 func (l *Lease) ReleaseForgotten(ctx context.Context) error {
+	if l.options&Unrecorded != 0 {
+		return invalid.ForgetUnrecorded(l.key)
+	}
 	return l.release(ctx, tenure.Ending{}, true)
 }
 
@@ -161,7 +165,13 @@ func (l *Lease) waitOver(ctx context.Context) error {
 // [*tenure.LostError] and this call forgot nothing either, but for one case:
 // where the outcome of an earlier attempt was unknown the key may be forgotten,
 // and the error is a [*tenure.UnavailableError] that says so.
+//
+// For an [Unrecorded] lease, Forget and ReleaseForgotten return a
+// [*tenure.InvalidError] and the lease continues.
 func (l *Lease) Forget(ctx context.Context) (tenure.Record, error) {
+	if l.options&Unrecorded != 0 {
+		return tenure.Record{}, invalid.ForgetUnrecorded(l.key)
+	}
 	h := l.holder
 	if err := l.Err(); err != nil {
 		return tenure.Record{}, err

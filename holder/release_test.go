@@ -284,13 +284,13 @@ func TestReleaseHandsOver(t *testing.T) {
 	})
 }
 
-// Goal: a key without durable copies leaves no record behind, in one request.
+// Goal: one request forgets and releases. The record stays, since the floor is stopped.
 func TestReleaseForgotten(t *testing.T) {
 	inBubble(t, func(t *testing.T, b *bubble) {
 		if err := b.acquire(key).ReleaseForgotten(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		if list := b.store.everything(); len(list) != 0 || len(b.store.sent(forget)) != 0 {
+		if list := b.store.everything(); len(list) != 1 || list[0].Record.Held || len(b.store.sent(forget)) != 0 {
 			t.Errorf("the store still has %v", list)
 		}
 		if lease := b.acquire(key); lease.Epoch() != 2 || lease.ForgottenAtEpoch() != 1 {
@@ -335,7 +335,7 @@ func TestForget(t *testing.T) {
 		if err := lease.Release(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		if list := b.store.everything(); len(list) != 0 {
+		if list := b.store.everything(); len(list) != 1 || list[0].Record.Held {
 			t.Errorf("the store still has %v", list)
 		}
 		if _, err := lease.Forget(t.Context()); reasonOf(err) != tenure.LeaseReleased {

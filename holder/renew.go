@@ -137,7 +137,7 @@ func (h *Holder) extend(l *Lease, granted, sentAt, now time.Duration) (resumed b
 	}
 	l.spent = 0
 	resumed = passed && l.phase == serving
-	if resumed && !l.presence && !l.gate.untried.Load() {
+	if resumed && l.options&Presence == 0 && !l.gate.untried.Load() {
 		l.gate.untried.Store(true) // before the gate opens, or a pass would be missed
 		l.untriedUntil = now + h.cadence.ttl
 	}

@@ -412,7 +412,7 @@ func whoIsAt(ctx context.Context, cfg RestoreConfig, m tenure.Member) string {
 	var peer wire.Hello
 	if err == nil {
 		defer conn.Close()
-		peer, err = wire.Greet(ctx, conn, wire.Hello{Purpose: wire.PurposeAPI, FormatVersion: fsm.FormatVersion})
+		peer, err = wire.Greet(ctx, conn, wire.Hello{Purpose: wire.PurposeAPI, FormatVersion: fsm.NewestVersion})
 	}
 	switch {
 	case peer.NodeID == "": // a node that refuses a hello says its name, too

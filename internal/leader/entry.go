@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"example.com/tenure"
 	"example.com/tenure/fsm"
 	"example.com/tenure/internal/machine"
 )
@@ -13,6 +14,7 @@ type entry struct {
 	commands []fsm.Command
 	sources  []source  // of each command
 	bytes    int       // an estimate of its encoding, on the high side
+	newKeys  int       // records that it may create
 	refused  []refusal // to be told once it is applied
 	reads    []*Request
 	releases map[*queue]bool // queues whose keys it may release
@@ -177,7 +179,10 @@ func (s *Sequencer) mayLinger(now time.Duration) bool {
 // knows its answer.
 func (s *Sequencer) sortAcquire(req *Request, i int) {
 	c := req.command(i)
-	switch {
+	switch err := s.admitVersion(c); {
+	case err != nil:
+		s.queued--
+		req.refuse(i, err)
 	case s.cfg.Machine.MadeBy(c.Key, c.Owner, c.RequestID):
 		s.acquires = append(s.acquires, item{req, i})
 	case req.wait(i) > 0 && s.queues.waiting() >= MaxWaiting:
@@ -307,6 +312,10 @@ func (s *Sequencer) takeSpan(e *entry, req *Request, from, to int) {
 	}
 	first := len(e.commands)
 	for i := from; i < to; i++ {
+		if err := s.admit(req, i); err != nil {
+			req.refuse(i, err)
+			continue
+		}
 		e.add(req.Commands[i], source{req: req, item: i})
 	}
 	s.cfg.Machine.Translate(e.commands[first:])
@@ -351,6 +360,10 @@ func (s *Sequencer) takeHeads(e *entry, now time.Duration) {
 			continue
 		}
 		head := q.head()
+		if err := s.admitKey(e, q.key, j.Known); err != nil {
+			s.settleWaiter(head, tenure.Result{Err: err}, false)
+			continue
+		}
 		head.inFlight = true
 		c := head.command
 		c.Evidence = j.Evidence
@@ -376,7 +389,12 @@ func (s *Sequencer) takeAcquires(e *entry) {
 			s.refused = append(s.refused, acquire)
 			continue
 		}
-		c.Evidence = s.cfg.Machine.Judge(c.Key).Evidence
+		j := s.cfg.Machine.Judge(c.Key)
+		if err := s.admitKey(e, c.Key, j.Known); err != nil {
+			acquire.req.refuse(acquire.item, err)
+			continue
+		}
+		c.Evidence = j.Evidence
 		e.add(c, source{req: acquire.req, item: acquire.item})
 		e.bytes += size(&c)
 	}

@@ -11,6 +11,7 @@ import (
 	"example.com/tenure"
 	"example.com/tenure/fsm"
 	"example.com/tenure/internal/machine"
+	"example.com/tenure/internal/quota"
 )
 
 // Config is what a [Sequencer] needs.
@@ -25,6 +26,8 @@ type Config struct {
 	Bootstrap fsm.Settings
 	// Fail is told of a violated invariant, which stops the node.
 	Fail func(error)
+	// Quota limits the number of records.
+	Quota quota.Quota
 }
 
 // An Outcome is what became of a proposed entry.

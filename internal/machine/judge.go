@@ -172,3 +172,19 @@ func (m *Machine) Len() (records, held int) {
 	defer m.mu.RUnlock()
 	return m.state.Len()
 }
+
+// Floor returns the forgotten floor and its [fsm.State.FloorState].
+func (m *Machine) Floor() (epoch uint64, state string) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	return m.state.Floor(), m.state.FloorState()
+}
+
+// Size returns the number of records and an estimate of the heap that they use.
+func (m *Machine) Size() (records int, bytes int64) {
+	const sightingSize = 32
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	records, _ = m.state.Len()
+	return records, m.state.Size() + int64(records)*sightingSize
+}

@@ -25,6 +25,10 @@ type Config struct {
 	// block.
 	Fail func(error)
 	Ring *watch.Ring // of the node's watches
+	// OnApply and OnRestore, if not nil, observe each applied entry and each restored
+	// snapshot. They must not block, call the machine or keep the results.
+	OnApply   func(entry Entry, results []fsm.Result)
+	OnRestore func(index uint64)
 }
 
 // A Machine is the node's replica of the state and what the node saw of it.
@@ -88,6 +92,7 @@ func (m *Machine) Lead(leading bool) { m.leading.Store(leading) }
 type Entry struct {
 	Index, Term uint64
 	Data        []byte
+	AppendedAt  time.Time // the leader's wall clock; only OnApply reads it
 }
 
 // Apply applies an entry. On the leader it returns what came of it, else nil; nil
@@ -129,6 +134,9 @@ func (m *Machine) apply(entry Entry, dst []fsm.Result) (results []fsm.Result, er
 	m.observe(entry, results)
 	m.count(results)
 	m.cfg.Ring.Append(entry.Index, events(entry.Index, results))
+	if m.cfg.OnApply != nil {
+		m.cfg.OnApply(entry, results)
+	}
 	m.reach(entry.Index)
 	return results, nil
 }

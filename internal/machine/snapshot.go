@@ -51,6 +51,9 @@ func (m *Machine) Restore(source io.ReadCloser) (err error) {
 		return true
 	})
 	m.cfg.Ring.Reset(state.Index())
+	if m.cfg.OnRestore != nil {
+		m.cfg.OnRestore(state.Index())
+	}
 	m.applied.Store(state.Index()) // last: a watch that has not heard of it yet must not say that it is up to date
 	m.arrive()
 	return nil

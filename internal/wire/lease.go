@@ -2,13 +2,16 @@ package wire
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 	"unicode/utf8"
 
 	"example.com/tenure"
 	"example.com/tenure/fsm"
+	"example.com/tenure/internal/invalid"
 )
 
 // AppendLeaseRequest appends what OpLease takes: the length of a log entry, the
@@ -60,7 +63,7 @@ func checkCommands(commands []fsm.Command) error {
 	}
 	for i := range commands {
 		c := &commands[i]
-		if c.Kind == fsm.Cluster || c.Number != (fsm.Number{}) || c.Evidence != (fsm.Evidence{}) {
+		if c.Kind == fsm.Cluster || c.Prune || c.Number != (fsm.Number{}) || c.Evidence != (fsm.Evidence{}) {
 			return fmt.Errorf("%w: command %d (kind %d) is one that only a leader makes", ErrMalformed, i, c.Kind)
 		}
 	}
@@ -150,7 +153,7 @@ func AppendLeaseAnswer(dst []byte, commands []fsm.Command, results []tenure.Resu
 func DecodeLeaseAnswer(p []byte, commands []fsm.Command) ([]tenure.Result, error) {
 	body, err := openAnswer(p)
 	if err != nil {
-		return nil, err
+		return nil, explainOldNode(err)
 	}
 	c := cursor{data: body}
 	results := make([]tenure.Result, len(commands))
@@ -165,6 +168,16 @@ func DecodeLeaseAnswer(p []byte, commands []fsm.Command) ([]tenure.Result, error
 		return nil, c.err
 	}
 	return results, nil
+}
+
+// explainOldNode turns the refusal of a node that knows only the first format version
+// into the error that an upgraded node returns before finalize.
+func explainOldNode(err error) error {
+	var e *tenure.InvalidError
+	if errors.As(err, &e) && e.Field == "request" && strings.Contains(e.Value, "this program knows 1 to 1:") {
+		return invalid.NotFinalized("", fsm.FirstVersion, fsm.NewestVersion)
+	}
+	return err
 }
 
 // A result is one of these, with its kind in the lowest bits of the first byte. The

@@ -1,0 +1,29 @@
+package quota
+
+import (
+	"math"
+	"runtime/debug"
+)
+
+// FromMemory returns the quota that fits the memory limits of this process.
+func FromMemory() Quota { return fromLimits(hardLimit(), debug.SetMemoryLimit(-1)) }
+
+const (
+	unlimited = math.MaxInt64
+	// overhead is the memory that a busy node needs apart from its records.
+	overhead = 96 << 20
+)
+
+// fromLimits derives a quota from the limit at which the process is killed and from
+// GOMEMLIMIT. The heap grows to twice the live data between collections, unless
+// GOMEMLIMIT makes the collector run earlier.
+func fromLimits(hard, soft int64) Quota {
+	if hard == unlimited {
+		return Quota{}
+	}
+	usable := hard - min(overhead, hard/2)
+	if soft < hard {
+		return Quota{Bytes: usable / 4 * 3}
+	}
+	return Quota{Bytes: usable / 2}
+}

@@ -1,0 +1,5 @@
+//go:build !linux
+
+package quota
+
+func hardLimit() int64 { return unlimited }
