@@ -1,8 +1,6 @@
 package fsm
 
 import (
-	"cmp"
-	"slices"
 	"time"
 )
 
@@ -110,85 +108,6 @@ func (s *State) describe(slot uint32, key string) Lookup {
 		l.GrantIndex, l.TTL, l.Unrecorded = g.index, g.duration(), g.mode.unrecorded()
 	}
 	return l
-}
-
-// A Scan collects a page of records in the order of their keys' bytes: those
-// whose key starts with Prefix and comes after Cursor, and which are tenures of
-// Owner that stand if it isn't empty; at most Limit of them, which is at least 1.
-//
-// There is no ordered index to keep up to date, so a page looks at every record
-// once, which is some 20 ms at a million records. It does so in parts, between
-// which the state may change: each record is as it was at one instant of the scan.
-type Scan struct {
-	Prefix, Owner, Cursor string
-	Limit                 int
-
-	from  uint32   // the slot to go on with
-	found []Lookup // the lowest so far, and some
-	bound string   // no higher key is on the page; "" as long as any may be
-	more  bool     // some were left out
-}
-
-// Scan goes on with a scan, over so many slots at most, and reports whether that
-// was all. A scan is of one state.
-func (s *State) Scan(l *Scan, slots uint32) (done bool) {
-	for end := min(s.Slots(), l.from+slots); l.from < end; l.from++ {
-		s.meet(l, l.from)
-	}
-	return l.from >= s.Slots()
-}
-
-// Meet has a scan look at a key. One that was dropped and made anew during the scan may be
-// in a slot that the scan had passed.
-func (s *State) Meet(l *Scan, key string) {
-	if slot, ok := s.lookup(key); ok {
-		s.meet(l, slot)
-	}
-}
-
-func (s *State) meet(l *Scan, slot uint32) {
-	_, r := s.at(slot)
-	if r == nil {
-		return
-	}
-	key := s.key(slot)
-	switch {
-	case len(key) < len(l.Prefix) || string(key[:len(l.Prefix)]) != l.Prefix || string(key) <= l.Cursor:
-	case l.Owner != "" && !(s.held(slot) && s.owners.name(r.owner) == l.Owner):
-	case l.bound != "" && string(key) > l.bound:
-		l.more = true
-	default:
-		if l.found = append(l.found, s.describe(slot, string(key))); len(l.found) == 2*l.Limit {
-			l.settle()
-		}
-	}
-}
-
-// settle leaves the lowest records, each once: one that was dropped and made anew
-// during the scan may have been met in two slots, and counts as met last.
-func (l *Scan) settle() {
-	slices.SortStableFunc(l.found, func(a, b Lookup) int { return cmp.Compare(a.Record.Key, b.Record.Key) })
-	kept := l.found[:0]
-	for i, one := range l.found {
-		if i+1 == len(l.found) || l.found[i+1].Record.Key != one.Record.Key {
-			kept = append(kept, one)
-		}
-	}
-	if len(kept) > l.Limit {
-		l.more, kept = true, kept[:l.Limit]
-	}
-	if l.found = kept; len(kept) == l.Limit {
-		l.bound = kept[l.Limit-1].Record.Key
-	}
-}
-
-// Page returns what a scan found that is done, and the cursor of the page after
-// it, "" if this is the last.
-func (l *Scan) Page() (page []Lookup, next string) {
-	if l.settle(); l.more {
-		next = l.bound
-	}
-	return l.found, next
 }
 
 // translateAhead is how many keys Translate looks up at once.

@@ -27,6 +27,7 @@ type State struct {
 	generation uint64 // raised by each snapshot, see page
 	slots      slots
 	keys       index
+	order      order
 	owners     owners
 	seed       sipKey
 	items      items // where Apply reads its entry
@@ -202,6 +203,7 @@ func (s *State) create(slot uint32, t texts, e epochs, g grant) {
 	s.keys.insert(hash(s.seed, t.key), slot)
 	s.records++
 	s.fill(slot, t, e)
+	s.order.insert(&s.table, slot)
 	s.setGrant(slot, g)
 }
 
@@ -269,6 +271,7 @@ func (s *State) drop(slot uint32) {
 	if s.held(slot) || !s.keys.remove(hash(s.seed, s.key(slot)), slot) {
 		s.violated("record %q at slot %d is held or not in the index of keys when it is dropped", s.key(slot), slot)
 	}
+	s.order.remove(&s.table, slot)
 	s.leave(s.row(slot).owner)
 	p := &s.pages[slot/pageSize]
 	p.writableCold(s.generation)

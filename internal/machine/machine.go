@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
-	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -39,8 +38,7 @@ type Machine struct {
 	// leading makes Apply hand out results; a follower has no use for them.
 	leading atomic.Bool
 
-	seed  fsm.Option
-	lists *listings
+	seed fsm.Option
 
 	applied atomic.Uint64 // index of the newest entry that is in state; set with the lock held
 
@@ -74,8 +72,7 @@ func (m *Machine) Pass(index uint64) {
 func New(cfg Config) *Machine {
 	// Nobody who chooses keys can know where they fall in this node's index.
 	seed := fsm.WithSeed(rand.Uint64(), rand.Uint64())
-	lists := &listings{turns: make(chan struct{}, max(runtime.GOMAXPROCS(0)/4, 1)), await: make(map[tenure.Listing]*shared)}
-	return &Machine{cfg: cfg, seed: seed, lists: lists, state: fsm.New(seed), since: cfg.Clock.Now(), arrivals: make(map[uint64]chan struct{})}
+	return &Machine{cfg: cfg, seed: seed, state: fsm.New(seed), since: cfg.Clock.Now(), arrivals: make(map[uint64]chan struct{})}
 }
 
 // An Applied is what Apply gives to whoever proposed the entry.

@@ -145,24 +145,6 @@ func (r *Ring) since(index uint64) *entry {
 	}
 }
 
-// News is what was appended to a ring since some instant.
-type News struct{ after *entry }
-
-// News begins now.
-func (r *Ring) News() News { return News{r.newest.Load()} }
-
-// Keys calls changed with the key of each event, or returns false if the ring no longer has
-// them all. Append and Reset must not be called meanwhile.
-func (n News) Keys(changed func(key string)) bool {
-	first := n.after.next.Load()
-	for e := first; e != nil; e = e.next.Load() {
-		for i := range e.events {
-			changed(e.events[i].Record.Key)
-		}
-	}
-	return first != dropped
-}
-
 // Close ends all watches, and returns once nothing of the ring runs. It can be
 // called again.
 func (r *Ring) Close() { r.notifier.close() }
