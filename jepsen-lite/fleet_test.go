@@ -241,10 +241,14 @@ func TestNothingToJudge(t *testing.T) {
 // unless it is told otherwise.
 func TestOutOfWork(t *testing.T) {
 	configs := make(map[string]jepsenlite.Config)
-	for name, f := range map[string]*inProcess{"no writes": {writes: 6}, "no reads": {reads: 7}, "no reads, which skips": {reads: 7}} {
+	for name, f := range map[string]*inProcess{"no writes": {writes: 6}, "no reads": {reads: 7}, "no reads, which skips": {reads: 7}, "no reads, which passes": {reads: 7}} {
 		f.values = make(map[string][]uint64)
 		c := toyConfig(t, f)
 		c.Duration, c.Available, c.UnknownSkips = 2*time.Second, 3*time.Second, strings.HasSuffix(name, "skips")
+		c.UnknownPasses = strings.HasSuffix(name, "passes")
+		if c.UnknownPasses {
+			c.Faults = []string{"kill", "pause"} // as the first release named them
+		}
 		configs[name] = c
 	}
 	outcomes := together(t, configs)
@@ -256,6 +260,7 @@ func TestOutOfWork(t *testing.T) {
 		{"no writes", check.Violated, "violation: available: "},
 		{"no reads", check.Unknown, "listed_keys"},
 		{"no reads, which skips", check.Unknown, ""},
+		{"no reads, which passes", check.Unknown, ""},
 	} {
 		o := outcomes[want.name]
 		if o.report == nil || o.report.Judgement.Verdict != want.verdict {

@@ -57,6 +57,9 @@ func RunPlan(t *testing.T, p *plan.Plan, o Options) (*report.Report, error) {
 	say(o.Out, "seed %d, %s arena, plan %s\n", p.Seed, p.Arena, filepath.Join(o.Dir, PlanFile))
 	say(o.Out, "%d nodes, %d replicas, %d keys, ttl %v, margin %v, %d faults of %v in %v, claim A %s\n",
 		p.Nodes, p.Replicas, p.Keys, p.TTL, p.Margin, len(p.Faults), p.Kinds, p.Safety, onOff(p.Timed()))
+	if p.Works(plan.Ledger) {
+		say(o.Out, "note: the ledger workload uses the in-memory store; the tests of examples/ledger cover its files\n")
+	}
 	if err := carryOut(t, p, o, history); err != nil {
 		return nil, errors.Join(err, history.Close())
 	}

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"example.com/tenure"
+	"example.com/tenure/internal/input"
 	"example.com/tenure/jepsen-lite/check"
 	"example.com/tenure/jepsen-lite/fleet"
 	"example.com/tenure/jepsen-lite/history"
@@ -96,6 +97,10 @@ type Config struct {
 	// instead of failing it: on a machine that is too busy a run may lack what
 	// its plan calls for, and then says nothing about the fleet.
 	UnknownSkips bool
+	// UnknownPasses lets a run whose verdict is unknown pass the test.
+	//
+	// Deprecated: Use UnknownSkips, which does not look like a pass.
+	UnknownPasses bool
 }
 
 // fill fills in the defaults, and reports what can't be.
@@ -144,7 +149,7 @@ func (c *Config) validate() error {
 		return invalid("Start", c.Start, "at least 1s")
 	}
 	for _, kind := range c.Faults {
-		if !slices.Contains(FleetFaults(), kind) {
+		if !slices.Contains(FleetFaults(), plan.FleetKind(kind)) {
 			return invalid("Faults", kind, "of %q", FleetFaults())
 		}
 	}
@@ -318,7 +323,7 @@ func (r *run) plan(a *fleet.Arena) *plan.Plan {
 // replay returns the command that carries out the plan again.
 func (r *run) replay() string {
 	pattern := "^" + strings.ReplaceAll(regexp.QuoteMeta(r.t.Name()), "/", "$/^") + "$"
-	return fmt.Sprintf("%s=%s go test -count=1 -run '%s' .", EnvPlan, filepath.Join(r.dir, PlanFile), pattern)
+	return fmt.Sprintf("%s=%s go test -count=1 -run %s .", EnvPlan, input.ShellQuote(filepath.Join(r.dir, PlanFile)), input.ShellQuote(pattern))
 }
 
 // end tells the verdict, and fails the test unless it is good.
@@ -332,11 +337,11 @@ func (r *run) end(rep *report.Report, err error) {
 	case err != nil:
 		t.Errorf("jepsen-lite: %v", err)
 	case rep.Judgement.Verdict == check.Violated:
-		t.Errorf("jepsen-lite: violation: %s", strings.Join(rep.Judgement.Reasons, "; "))
+		t.Errorf("jepsen-lite: violation: %s", reasons(rep))
 	case rep.Judgement.Verdict == check.Unknown && r.cfg.UnknownSkips:
-		defer t.Skipf("jepsen-lite: unknown: %s", strings.Join(rep.Judgement.Reasons, "; "))
-	case rep.Judgement.Verdict == check.Unknown:
-		t.Errorf("jepsen-lite: unknown: %s", strings.Join(rep.Judgement.Reasons, "; "))
+		defer t.Skipf("jepsen-lite: unknown: %s", reasons(rep))
+	case rep.Judgement.Verdict == check.Unknown && !r.cfg.UnknownPasses:
+		t.Errorf("jepsen-lite: unknown: %s", reasons(rep))
 	}
 	if r.own && good {
 		if err := os.RemoveAll(r.dir); err != nil {
@@ -350,4 +355,8 @@ func (r *run) end(rep *report.Report, err error) {
 		verdict = string(rep.Judgement.Verdict)
 	}
 	t.Logf("jepsen-lite: seed %d: verdict: %s; the run is in %s; again: %s", r.cfg.Seed, verdict, r.dir, r.replay())
+}
+
+func reasons(rep *report.Report) string {
+	return input.Escape(strings.Join(rep.Judgement.Reasons, "; "))
 }

@@ -1,5 +1,5 @@
 // Command jepsen-lite puts lease clusters under faults and checks that a key
-// has at most one owner. See usage.go for its verbs.
+// has at most one owner. See usage.go for its subcommands.
 package main
 
 import (
@@ -14,10 +14,10 @@ import (
 	"runtime/debug"
 	"slices"
 	"strconv"
-	"strings"
 	"testing"
 	"time"
 
+	"example.com/tenure/internal/input"
 	jepsenlite "example.com/tenure/jepsen-lite"
 	"example.com/tenure/jepsen-lite/check"
 	"example.com/tenure/jepsen-lite/plan"
@@ -72,46 +72,8 @@ func inTest(f func(t *testing.T) int) int {
 	return exitCrashed // it does not return
 }
 
-const usage = `jepsen-lite puts lease clusters under faults and checks that a key has at most one owner.
-
-usage:
-  jepsen-lite run [--arena virtual|process] [--workload W,...] [--faults F,...] [--duration D] [--seed N] [--runs N] [--for D] [--timed] [--jobs N] [--keep] [--out DIR]
-  jepsen-lite replay DIR|PLAN [--runs N] [--jobs N] [--keep] [--out DIR]
-  jepsen-lite check HISTORY [--out DIR]
-  jepsen-lite mutants [--arena virtual|process] [--only NAME,...] [--cheapest N] [--out DIR]
-
-run draws a plan from a seed, carries it out and judges what happened. Its folder then has the plan, the history, the
-nodes' logs, results.json, junit.xml and timeline.html. With --runs it goes on with the seeds that follow until one is
-a violation, some of them at once and each in a process of its own, and keeps only the folders of runs that are not
-valid. Interrupted, it says what it has so far.
-
-  --arena     virtual: everything simulated, in virtual time; process: real processes of this host, in real time; default virtual
-  --workload  what the cluster is asked to do: %s; default: the first, and what the seed draws of the others
-  --faults    which faults exist: %s; default: the seed draws
-  --duration  how long faults come and go, in the run's own time; default 1m
-  --for       how long runs are begun, in real time, one seed after the other
-  --seed      default: from the system's random source
-  --timed     keep all clocks within the margin, so that claim A is always judged
-  --jobs      how many runs go on at once; default: as many as there are processors, and one of real processes
-  --keep      keep the folders of valid runs as well
-  --out       default: jepsen-lite-out/seed-N
-
-replay carries out the plan in a run's folder, or in a file, again. The plan is exactly the same; the interleaving of
-goroutines and Raft's random timeouts are not, so that a rare violation may need several replays: --runs.
-
-check judges a history that was written before.
-
-mutants plants known defects in the source, one at a time, and runs each until a checker sees it; a table then says
-which did. It must be run inside a checkout, and exits 1 if a defect survives or the product without it fails. With
---out the folder keeps every run. --cheapest takes those N that were caught soonest when that was last
-measured in virtual time. With --arena process the defects are tried with real processes, a minute each, but for those
-whose faults only the virtual arena has: these are named.
-
-exit: 0 valid, 1 violation, 2 unknown, 254 wrong usage, 255 crashed
-`
-
 // errUsage is wrong usage, which the text after it explains.
-var errUsage = errors.New("wrong usage")
+var errUsage = errors.New("invalid usage")
 
 var verbs = map[string]func(args []string, env environment) (int, error){
 	"run":     run,
@@ -127,12 +89,12 @@ func dispatch(args []string, env environment) int {
 		if len(args) == 0 {
 			out, code = env.stderr, exitUsage
 		}
-		fmt.Fprintf(out, usage, strings.Join(plan.Workloads(), ", "), strings.Join(plan.Kinds(), ", "))
+		fmt.Fprintf(out, usage, wrap(plan.Workloads()), wrap(plan.Kinds()))
 		return code
 	}
 	verb, known := verbs[args[0]]
 	if !known {
-		fmt.Fprintf(env.stderr, "jepsen-lite: unknown verb %q: see jepsen-lite help\n", args[0])
+		fmt.Fprintf(env.stderr, "jepsen-lite: unknown command %q: see jepsen-lite help\n", args[0])
 		return exitUsage
 	}
 	code, err := verb(args[1:], env)
@@ -140,39 +102,20 @@ func dispatch(args []string, env environment) int {
 	case errors.Is(err, flag.ErrHelp):
 		return dispatch([]string{"help"}, env)
 	case errors.Is(err, errUsage):
-		fmt.Fprintf(env.stderr, "jepsen-lite %s: %v: see jepsen-lite help\n", args[0], err)
+		fmt.Fprintf(env.stderr, "jepsen-lite %s: %v: see jepsen-lite help\n", args[0], input.Escape(err.Error()))
 		return exitUsage
 	case err != nil:
-		fmt.Fprintf(env.stderr, "jepsen-lite %s: %v\n", args[0], err)
+		fmt.Fprintf(env.stderr, "jepsen-lite %s: %v\n", args[0], input.Escape(err.Error()))
 		return exitCrashed
 	}
 	return code
 }
 
-// parse parses flags that may stand before, between and after n arguments.
-func parse(flags *flag.FlagSet, args []string, n int) ([]string, error) {
-	flags.SetOutput(io.Discard)
-	var rest []string
-	for {
-		if err := flags.Parse(args); err != nil {
-			return nil, fmt.Errorf("%w: %w", errUsage, err)
-		}
-		if flags.NArg() == 0 {
-			break
-		}
-		rest, args = append(rest, flags.Arg(0)), flags.Args()[1:]
-	}
-	if len(rest) != n {
-		return nil, fmt.Errorf("%w: %d arguments where there must be %d", errUsage, len(rest), n)
-	}
-	return rest, nil
-}
-
 func run(args []string, env environment) (int, error) {
 	flags := flag.NewFlagSet("run", flag.ContinueOnError)
-	arena := flags.String("arena", plan.Virtual, "")
-	workload := flags.String("workload", "", "")
-	faults := flags.String("faults", "", "")
+	arena := arenaFlag(flags)
+	workload := listFlag(flags, "workload", plan.Workloads())
+	faults := listFlag(flags, "faults", plan.Kinds())
 	duration := flags.Duration("duration", time.Minute, "")
 	seed := flags.Uint64("seed", rand.Uint64N(1e9), "")
 	runs := flags.Uint64("runs", 1, "")
@@ -184,9 +127,9 @@ func run(args []string, env environment) (int, error) {
 	if _, err := parse(flags, args, 0); err != nil {
 		return 0, err
 	}
-	o := plan.Options{Arena: *arena, Safety: *duration, Kinds: list(*faults), Workload: list(*workload), Timed: *timed}
-	if err := validate(o, *runs, *arena); err != nil {
-		return 0, err
+	o := plan.Options{Arena: *arena, Safety: *duration, Kinds: *faults, Workload: *workload, Timed: *timed}
+	if err := plan.Draw(1, o).Validate(); err != nil {
+		return 0, fmt.Errorf("%w: %w", errUsage, err)
 	}
 	if *jobs == 0 {
 		*jobs = runsAtOnce(*arena)
@@ -207,27 +150,11 @@ func run(args []string, env environment) (int, error) {
 	s.draw = func(seed uint64) task {
 		dir := folder(*out, seed, *runs)
 		return task{plan.Draw(seed, o), dir, []string{
-			"run", "--seed", number(seed), "--out", dir, "--arena", *arena, "--workload", *workload, "--faults", *faults,
+			"run", "--seed", number(seed), "--out", dir, "--arena", *arena, "--workload", workload.String(), "--faults", faults.String(),
 			"--duration", duration.String(), "--timed=" + strconv.FormatBool(*timed),
 		}}
 	}
 	return s.run(*seed, *runs), nil
-}
-
-// validate refuses what no plan can be drawn of.
-func validate(o plan.Options, runs uint64, arena string) error {
-	for _, kind := range o.Kinds {
-		if !slices.Contains(plan.Kinds(), kind) {
-			return fmt.Errorf("%w: --faults %q must be of %q", errUsage, kind, plan.Kinds())
-		}
-	}
-	if !slices.Contains(plan.Arenas(), arena) {
-		return fmt.Errorf("%w: --arena %q must be one of %q", errUsage, arena, plan.Arenas())
-	}
-	if err := plan.Draw(1, o).Validate(); err != nil {
-		return fmt.Errorf("%w: %w", errUsage, err)
-	}
-	return nil
 }
 
 // single carries out one run and returns its exit code.
@@ -253,10 +180,10 @@ func exitOf(v check.Verdict) int {
 }
 
 func carryOut(t *testing.T, p *plan.Plan, dir string, out io.Writer) (*report.Report, error) {
-	command := "jepsen-lite replay " + dir
+	command := "jepsen-lite replay " + input.ShellQuote(operand(dir))
 	r, err := jepsenlite.RunPlan(t, p, jepsenlite.Options{Dir: dir, Out: out, Commit: commit(), Replay: command})
 	if err == nil {
-		fmt.Fprintf(out, "replay: %s\n", command)
+		fmt.Fprintf(out, "replay: %s\n", input.Escape(command))
 	}
 	return r, err
 }
@@ -273,10 +200,6 @@ func checkHistory(args []string, env environment) (int, error) {
 		return 0, err
 	}
 	return exitOf(r.Judgement.Verdict), nil
-}
-
-func list(text string) []string {
-	return strings.FieldsFunc(text, func(r rune) bool { return r == ',' })
 }
 
 // folder returns where a run goes.

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"example.com/tenure/internal/input"
 	"example.com/tenure/jepsen-lite/mutants"
 	"example.com/tenure/jepsen-lite/plan"
 )
@@ -16,17 +17,15 @@ import (
 // tryMutants plants defects in the product and says which are caught.
 func tryMutants(args []string, env environment) (int, error) {
 	flags := flag.NewFlagSet("mutants", flag.ContinueOnError)
-	only := flags.String("only", "", "")
+	var only input.List
+	flags.Var(&only, "only", "")
 	cheapest := flags.Int("cheapest", 0, "")
 	out := flags.String("out", "", "")
-	arena := flags.String("arena", plan.Virtual, "")
+	arena := arenaFlag(flags)
 	if _, err := parse(flags, args, 0); err != nil {
 		return 0, err
 	}
-	if !slices.Contains(plan.Arenas(), *arena) {
-		return 0, fmt.Errorf("%w: --arena %q must be one of %q", errUsage, *arena, plan.Arenas())
-	}
-	chosen, err := choose(list(*only))
+	chosen, err := choose(only)
 	if err != nil {
 		return 0, err
 	}
@@ -78,7 +77,10 @@ func choose(names []string) ([]mutants.Defect, error) {
 		return all, err
 	}
 	var chosen []mutants.Defect
-	for _, name := range names {
+	for n, name := range names {
+		if slices.Contains(names[:n], name) {
+			continue
+		}
 		i := slices.IndexFunc(all, func(d mutants.Defect) bool { return d.Name == name })
 		if i < 0 {
 			var known []string

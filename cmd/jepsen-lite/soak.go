@@ -256,7 +256,7 @@ func replay(args []string, env environment) (int, error) {
 	s := &soak{env: env, jobs: *jobs, keep: *keep}
 	s.draw = func(n uint64) task {
 		dir := filepath.Join(*out, "run-"+number(n))
-		return task{p, dir, []string{"replay", paths[0], "--out", dir}}
+		return task{p, dir, []string{"replay", operand(paths[0]), "--out", dir}}
 	}
 	return s.run(1, *runs), nil
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"example.com/tenure/internal/input"
 	"example.com/tenure/jepsen-lite/history"
 )
 
@@ -23,8 +24,9 @@ type Explanation struct {
 	Chains  []string `json:"chains,omitempty"` // of each tenure near it: sent, granted, fence, gates, ack
 	Faults  []string `json:"faults,omitempty"` // that stood from two TTLs before it
 	Leaders []string `json:"leaders,omitempty"`
-	Logs    []string `json:"logs,omitempty"` // of the nodes and of who took part, in the run's folder
-	Around  []string `json:"around"`         // lines of the history, the proof marked with >
+	Clocks  []string `json:"clocks,omitempty"` // those of Faults that affect a clock
+	Logs    []string `json:"logs,omitempty"`   // of the nodes and of who took part, in the run's folder
+	Around  []string `json:"around"`           // lines of the history, the proof marked with >
 	Run     string   `json:"run"`
 	Replay  string   `json:"replay,omitempty"`
 }
@@ -48,6 +50,9 @@ func Explain(h *history.History, v Violation) Explanation {
 	for _, s := range h.Faults {
 		if s.From <= to && s.To >= from {
 			x.Faults = append(x.Faults, describeFault(s))
+			if slices.Contains([]string{"clock", "clock-jump", "suspend"}, s.Event.F) {
+				x.Clocks = append(x.Clocks, describeFault(s))
+			}
 		}
 	}
 	x.Leaders = leaders(h, from, to)
@@ -203,11 +208,11 @@ func line(e *history.Event, proof bool) string {
 // String writes the explanation for people.
 func (x Explanation) String() string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "VIOLATION %s/%s of key %q: %s\n", x.Checker, x.Rule, x.Key, x.Sentence)
+	fmt.Fprintf(&b, "VIOLATION %s/%s of key %q: %s\n", x.Checker, x.Rule, x.Key, input.Escape(x.Sentence))
 	if x.Amount != "" {
-		fmt.Fprintf(&b, "  amount:  %s\n", x.Amount)
+		fmt.Fprintf(&b, "  amount:  %s\n", input.Escape(x.Amount))
 	}
-	fmt.Fprintf(&b, "  breaks:  %s\n  run:     %s\n", x.Broken, x.Run)
+	fmt.Fprintf(&b, "  breaks:  %s\n  run:     %s\n", x.Broken, input.Escape(x.Run))
 	for _, part := range []struct {
 		title string
 		lines []string
@@ -217,11 +222,11 @@ func (x Explanation) String() string {
 		}
 		fmt.Fprintf(&b, "  %s:\n", part.title)
 		for _, l := range part.lines {
-			fmt.Fprintf(&b, "    %s\n", l)
+			fmt.Fprintf(&b, "    %s\n", input.Escape(l))
 		}
 	}
 	if x.Replay != "" {
-		fmt.Fprintf(&b, "  replay:  %s\n", x.Replay)
+		fmt.Fprintf(&b, "  replay:  %s\n", input.Escape(x.Replay))
 	}
 	return b.String()
 }

@@ -167,8 +167,8 @@ func (f *Finding) overdue(h *history.History, op *history.Op, owner string, last
 // Causeless is the checker of L2: a tenure is not lost without a cause. One that a
 // holder keeps is not taken over while no fault stood, from two TTLs before its
 // last grant was asked for until it was answered. It can't tell whether a loss
-// under a fault had to be, and a refusal that nobody caused is for the checkers of
-// the store.
+// under a fault had to be. It also rejects a "lost" response for a tenure that no
+// request can have ended.
 var Causeless = Checker{
 	Name:  "causeless",
 	Sees:  "a lease that is taken over although nothing happened to it",
@@ -191,6 +191,8 @@ func checkCauseless(h *history.History, f *Finding) {
 				releases[op.Invoke.Owner] = append(releases[op.Invoke.Owner], op)
 			case op.Invoke.F == history.Acquire && op.Outcome == history.OK && grants[op.Complete.Epoch] == nil:
 				grants[op.Complete.Epoch] = op
+			case op.Outcome == history.Fail && op.Complete.Err == history.Lost && op.Invoke.Epoch != 0:
+				f.lostWithoutCause(op, ops[key])
 			}
 		}
 		epochs := slices.Sorted(maps.Keys(grants))
@@ -201,6 +203,37 @@ func checkCauseless(h *history.History, f *Finding) {
 			}
 		}
 	}
+}
+
+// lostWithoutCause reports a "lost" response that none of the key's operations explains.
+func (f *Finding) lostWithoutCause(lost *history.Op, ops []*history.Op) {
+	f.Looked++
+	e := lost.Invoke
+	if slices.ContainsFunc(ops, func(op *history.Op) bool { return op.Call <= lost.Return && mayEnd(op, e.Owner, e.Epoch) }) {
+		return
+	}
+	f.violate(Violation{
+		Rule: "L2", Claim: ClaimL, Key: e.Key, From: lost.Call, To: lost.Return,
+		Sentence: fmt.Sprintf("the %s of %s by %s at epoch %d was refused as lost at %s, but no request had ended that tenure",
+			e.F, e.Key, e.Owner, e.Epoch, at(lost.Return)),
+	}, lost.Complete, e)
+}
+
+// mayEnd reports whether op can explain the end of an owner's tenure.
+func mayEnd(op *history.Op, owner string, epoch uint64) bool {
+	switch e := op.Invoke; {
+	case op.Outcome == history.Fail && op.Complete.Err != history.Lost: // "lost" can follow an attempt that was applied
+		return false
+	case e.F == history.Release:
+		return e.Owner == owner && (e.Epoch == epoch || e.Epoch == 0)
+	case e.F != history.Acquire:
+		return false
+	case op.Outcome != history.OK:
+		return true
+	case op.Complete.Epoch == epoch:
+		return e.Owner != owner || e.Forget // the leader removes expired one-off tenures
+	}
+	return op.Complete.Epoch > epoch
 }
 
 func (f *Finding) takenForNothing(h *history.History, t *Tenure, taker *history.Op, releases []*history.Op) {

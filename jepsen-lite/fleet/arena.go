@@ -202,6 +202,7 @@ func (a *Arena) explore(ctx context.Context) error {
 		return err
 	}
 	for _, kind := range a.cfg.Kinds {
+		kind = plan.FleetKind(kind)
 		why, err := a.can(ctx, kind)
 		switch {
 		case err != nil:

@@ -6,9 +6,9 @@
 // An [Adapter] is the fleet, and [Processes] is most of one where replicas are
 // processes. What an adapter can't do is found out before the plan is drawn.
 //
-//	a, err := fleet.Open(ctx, fleet.Config{Adapter: mine, Replicas: 3, Keys: keys, Kinds: fleet.Kinds(), Dir: dir, ...})
+//	a, err := fleet.Open(ctx, fleet.Config{Adapter: mine, Replicas: 3, Keys: keys, Kinds: plan.KindsOf(plan.Fleet), Dir: dir, ...})
 //	defer a.Close()
-//	p := fleet.Draw(seed, fleet.Options{Kinds: a.Kinds(), ...})
+//	p := plan.Draw(seed, plan.Options{Service: &plan.Service{Can: a.Kinds(), ...}})
 //	err = a.Carry(ctx, p, history, terms)
 //
 // Most users want jepsenlite.Run, which does all of it.

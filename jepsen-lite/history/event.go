@@ -220,11 +220,13 @@ const (
 )
 
 var tellable = []string{
-	TellsOps, TellsGates, TellsData, TellsLog, TellsWatch, TellsSums, TellsLeaks, TellsEpochs, TellsTenants,
+	TellsOps, TellsGates, TellsData, TellsLog, TellsWatch, TellsSums, TellsLeaks, TellsEpochs, TellsTenants, TellsLists,
 }
 
 // Tell reports whether the arena writes down what.
-func (t *Terms) Tell(what string) bool { return slices.Contains(t.Tells, what) }
+func (t *Terms) Tell(what string) bool {
+	return slices.Contains(t.Tells, what) || what == TellsData && slices.Contains(t.Tells, TellsLists)
+}
 
 // Fastest returns the bound of the rates of nodes' clocks, at least 1.
 func (t *Terms) Fastest() float64 { return max(1, t.FastestNode) }

@@ -13,6 +13,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"example.com/tenure/internal/input"
 )
 
 // Never is the instant at which an operation without a known outcome returns,
@@ -189,8 +191,13 @@ func ReadFile(path string) (*History, error) {
 }
 
 // Parse reads a history. A last line that was torn by a crash is left out and
-// sets Torn. Every other flaw is a [*LineError].
+// sets Torn. Every other flaw is a [*LineError]. Parse accepts blank lines, a byte
+// order mark and gzip compression.
 func Parse(r io.Reader) (*History, error) {
+	r, err := input.Reader(r)
+	if err != nil {
+		return nil, &LineError{1, err}
+	}
 	h := &History{}
 	br := bufio.NewReaderSize(r, 64<<10)
 	for line := 1; ; line++ {
@@ -201,6 +208,8 @@ func Parse(r io.Reader) (*History, error) {
 			return h, h.finish()
 		case err != nil && !last:
 			return nil, &LineError{line, err}
+		case len(bytes.TrimSpace(raw)) == 0:
+			continue
 		}
 		e, err := decode(raw)
 		switch {
@@ -288,6 +297,7 @@ type Writer struct {
 	mu     sync.Mutex
 	file   *os.File
 	is     Progress
+	lines  int
 	told   time.Duration     // when progress was told last
 	epochs map[string]uint64 // the highest that answers told, by key
 	err    error             // the first one; nothing is written after it
@@ -327,6 +337,7 @@ func (w *Writer) Write(e Event) error {
 }
 
 func (w *Writer) count(e *Event) {
+	w.lines++
 	w.is.Elapsed = max(w.is.Elapsed, e.T)
 	switch {
 	case e.Kind == Invoke:

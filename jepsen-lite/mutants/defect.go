@@ -50,6 +50,7 @@ type Defect struct {
 type Change struct {
 	Package       string // its folder, from the module's root, with slashes
 	Find, Replace string // Find stands in its files exactly once
+	File          string // optional: search only this file, given from the module's root, instead of Package
 }
 
 // Unless a defect says otherwise.

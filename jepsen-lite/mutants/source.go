@@ -45,6 +45,9 @@ func (s *Source) Plant(d *Defect) (map[string]string, error) {
 		if err != nil {
 			return nil, err
 		}
+		if c.File != "" {
+			paths = []string{filepath.Join(s.root, filepath.FromSlash(c.File))}
+		}
 		found := 0
 		for _, file := range paths {
 			if strings.HasSuffix(file, "_test.go") {

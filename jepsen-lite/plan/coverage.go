@@ -54,7 +54,7 @@ func (d *drawing) coverage(given bool) {
 }
 
 // writes reports whether replicas write to durable copies.
-func (p *Plan) writes() bool { return p.Works(Contended) || p.Works(Tenants) }
+func (p *Plan) writes() bool { return p.Works(Contended) || p.Works(Ledger) || p.Works(Tenants) }
 
 func (d *drawing) call(rows ...string) {
 	for _, row := range rows {

@@ -180,7 +180,7 @@ func (d *drawing) swarm(given, can []string) {
 	d.plan.Kinds = given
 	for len(d.plan.Kinds) == 0 && len(can) > 0 {
 		for _, name := range can {
-			if k, _ := kindOf(name); d.one(2) && (!k.rare || d.one(5)) {
+			if k, _ := kindOf(name); !k.optIn && d.one(2) && (!k.rare || d.one(5)) {
 				d.plan.Kinds = append(d.plan.Kinds, name)
 			}
 		}
@@ -411,12 +411,13 @@ const (
 	Contended = "contended" // replicas contend for the plan's keys and write to their durable copies through the gate
 	Batches   = "batches"   // each replica holds many keys, which are renewed in batches, and tries for some of the others'
 	TTLs      = "ttls"      // renewals and repeated acquires ask for another TTL every time
+	Ledger    = "ledger"    // Contended on a key of its own; the first release ran it on the ledger example's files
 	OneOff    = "one-off"   // replicas lock keys whose records go with their tenures; it goes with no other
 	Tenants   = "tenants"   // replicas serve tenants by package fleet, join, drain and fail to open some; it goes with no other
 )
 
 // Workloads are the names of all workloads.
-func Workloads() []string { return []string{Contended, Batches, TTLs, OneOff, Tenants} }
+func Workloads() []string { return []string{Contended, Batches, TTLs, OneOff, Tenants, Ledger} }
 
 // The number of keys of each workload but Contended, whose number the plan
 // says.
@@ -446,6 +447,8 @@ func (p *Plan) KeysOf(workload string) []string {
 		return numbered("b", min(max(fewestBatch, int(p.TTL/Duration(10*time.Millisecond))), mostBatch))
 	case TTLs:
 		return numbered("t", changingKeys)
+	case Ledger:
+		return numbered("l", 1)
 	case OneOff:
 		return numbered("o", oneOffKeys)
 	case Tenants:

@@ -34,6 +34,7 @@ const (
 	Clock          = "clock"           // the clocks of nodes or replicas run at Rate
 	ClockJump      = "clock-jump"      // they jump ahead by Delay
 	DiskFail       = "disk-fail"       // each write to the nodes' disks fails, or only seems to
+	DiskFull       = "disk-full"       // each write fails and stores nothing
 	DiskSlow       = "disk-slow"       // it takes Delay more
 	DiskHang       = "disk-hang"       // it waits until the fault is healed
 	BitFlip        = "bit-flip"        // a bit flips in what the nodes' disks keep, while the nodes are down
@@ -69,6 +70,7 @@ type kind struct {
 	instant   bool          // it is over as soon as it is taken
 	alone     bool          // it strikes nodes that no other fault keeps from the rest
 	rare      bool          // it exists in few runs, since some checkers are off then
+	optIn     bool          // a seed never chooses it; Options.Kinds must name it
 	downs     bool          // it keeps the nodes that it strikes from working
 	bootstrap bool          // it can strike while the cluster is bootstrapped
 	says      saying        // which fields of a fault count
@@ -128,6 +130,7 @@ var kinds = []kind{
 	{name: GreedyClients, arenas: withNodes, shortest: 200 * time.Millisecond, nodes: true, draw: (*drawing).majority},
 	{name: Descriptors, arenas: withNodes, shortest: 200 * time.Millisecond, nodes: true, draw: (*drawing).majority},
 	{name: Memory, arenas: withNodes, shortest: 200 * time.Millisecond, nodes: true, downs: true, draw: (*drawing).majority},
+	{name: DiskFull, arenas: onlyVirtual, optIn: true, shortest: 200 * time.Millisecond, nodes: true, downs: true, draw: (*drawing).majority},
 }
 
 // Kinds returns the names of all kinds of faults.

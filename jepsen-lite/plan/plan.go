@@ -1,12 +1,6 @@
 package plan
 
 import (
-	"bytes"
-	"encoding/json"
-	"errors"
-	"fmt"
-	"io"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -171,45 +165,4 @@ func (d *Duration) UnmarshalText(text []byte) error {
 	v, err := time.ParseDuration(string(text))
 	*d = Duration(v)
 	return err
-}
-
-// ReadFile reads a plan that WriteFile wrote, or that a person did, and
-// validates it.
-func ReadFile(path string) (*Plan, error) {
-	text, err := os.ReadFile(path)
-	if err != nil {
-		return nil, fmt.Errorf("read plan: %w", err)
-	}
-	p, err := Parse(text)
-	if err != nil {
-		return nil, fmt.Errorf("plan %s: %w", path, err)
-	}
-	return p, nil
-}
-
-// Parse reads a plan from JSON, and validates it. What it does not know is an
-// error, and so is what follows it.
-func Parse(text []byte) (*Plan, error) {
-	d := json.NewDecoder(bytes.NewReader(text))
-	d.DisallowUnknownFields()
-	p := new(Plan)
-	if err := d.Decode(p); err != nil {
-		return nil, err
-	}
-	if _, err := d.Token(); !errors.Is(err, io.EOF) {
-		return nil, errors.New("more than one object")
-	}
-	return p, p.Validate()
-}
-
-// WriteFile writes the plan for people and for [ReadFile].
-func (p *Plan) WriteFile(path string) error {
-	text, err := json.MarshalIndent(p, "", "  ")
-	if err != nil {
-		return fmt.Errorf("write plan: %w", err)
-	}
-	if err := os.WriteFile(path, append(text, '\n'), 0o644); err != nil {
-		return fmt.Errorf("write plan: %w", err)
-	}
-	return nil
 }

@@ -52,7 +52,7 @@ func TestDrawn(t *testing.T) {
 			}
 		}
 		for _, kind := range plan.KindsOf(arena) {
-			if existed[kind] == 0 {
+			if existed[kind] == 0 && kind != plan.DiskFull {
 				t.Errorf("%s: no seed draws a %s", arena, kind)
 			}
 		}

@@ -19,6 +19,9 @@ const (
 	MinBytes    = 1 << 10 // a second, of a throttled link
 )
 
+// maxTTL is the longest TTL that any release accepts in a plan.
+const maxTTL = time.Hour
+
 // A bounded is a number that has to lie between two others.
 type bounded struct {
 	field         string
@@ -142,7 +145,7 @@ func (p *Plan) validateCluster() error {
 }
 
 func (p *Plan) validateClusterTimes() error {
-	if err := tenure.ValidateTTL(time.Duration(p.TTL), tenure.DefaultLargestTTL); err != nil {
+	if err := tenure.ValidateTTL(time.Duration(p.TTL), maxTTL); err != nil {
 		return err
 	}
 	if err := tenure.ValidateMargin(time.Duration(p.Margin), time.Duration(p.TTL)); err != nil {
@@ -164,6 +167,9 @@ func (p *Plan) validateFault(which string, i int, can func(kind) bool, kinds []s
 	f := &p.Faults[i]
 	field := func(name string) string { return which + "." + name }
 	k, known := kindOf(f.Kind)
+	if p.Arena == Fleet && f.Kind == KillHolder {
+		k.shortest = 50 * time.Millisecond // the first release generated kills this short
+	}
 	switch {
 	case !known || !can(k):
 		return invalid(field("kind"), f.Kind, "one of %q", kinds)

@@ -211,6 +211,7 @@ func (p *participant) open(ctx context.Context) (*node.Node, error) {
 	return node.Open(ctx, node.Config{
 		ID: p.setup.Name, Listen: addr, Advertise: addr, Peers: peers,
 		Clock:           p.clock,
+		LargestTTL:      max(tenure.DefaultLargestTTL, 2*time.Duration(p.setup.Plan.TTL)),
 		Storage:         data,
 		Network:         newNetwork(p.setup.Dials, func(addr string) { p.say(word{Listens: addr}) }),
 		ElectionTimeout: time.Duration(p.setup.Plan.Election), SnapshotThreshold: p.setup.Plan.Snapshot, Logger: p.logger,

@@ -174,8 +174,27 @@ func (r *route) opens(done <-chan struct{}) bool {
 // Strike implements nemesis.Links. A fault of several at once stands until the
 // last of them is healed.
 func (n *Net) Strike(ctx context.Context, f *plan.Fault, from, to string) (nemesis.Heal, error) {
+	if f.Kind == plan.Reset {
+		return nil, n.reset(ctx, from, to)
+	}
+	undo := n.impair(f, from, to)
+	if undo == nil {
+		return nil, fmt.Errorf("relays do not support the fault %q", f.Kind)
+	}
+	if f.Kind == plan.HalfOpen {
+		from, to = to, from
+	}
+	heal := func(ctx context.Context) error {
+		undo()
+		return n.Verify(ctx, from, to)
+	}
+	return heal, n.Verify(ctx, from, to)
+}
+
+// impair applies a lasting link fault without probing it. It returns nil for any
+// other kind of fault.
+func (n *Net) impair(f *plan.Fault, from, to string) (undo func()) {
 	l := n.link(from, to)
-	probe := func(ctx context.Context) error { return n.Verify(ctx, from, to) }
 	var take, back func(*state)
 	switch f.Kind {
 	case plan.Partition:
@@ -202,23 +221,16 @@ func (n *Net) Strike(ctx context.Context, f *plan.Fault, from, to string) (nemes
 		// anew leads nowhere; then it learns of all. It is the word from the far
 		// end that is missing, and that is probed.
 		l = n.link(to, from)
-		probe = func(ctx context.Context) error { return n.Verify(ctx, to, from) }
 		take = func(s *state) { s.halfOpen++ }
 		back = func(s *state) { s.halfOpen-- }
-	case plan.Reset:
-		return nil, n.reset(ctx, from, to)
 	default:
-		return nil, fmt.Errorf("relays have no such fault")
+		return nil
 	}
 	l.change(take)
 	if f.Kind == plan.HalfOpen {
 		n.between(from, to, nil, func(c *connection) { c.lose(to) })
 	}
-	heal := func(ctx context.Context) error {
-		l.change(back)
-		return probe(ctx)
-	}
-	return heal, probe(ctx)
+	return sync.OnceFunc(func() { l.change(back) })
 }
 
 // reset breaks every connection between two hosts now, whoever opened it, and

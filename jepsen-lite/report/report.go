@@ -12,7 +12,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"time"
 
 	"example.com/tenure/jepsen-lite/check"
 	"example.com/tenure/jepsen-lite/history"
@@ -39,46 +38,6 @@ func New(h *history.History, j check.Judgement) *Report {
 		r.Explanations = append(r.Explanations, check.Explain(h, v))
 	}
 	return r
-}
-
-// Text writes the report for a terminal: violations first, the verdict last.
-func (r *Report) Text(w io.Writer) error {
-	for _, x := range r.Explanations {
-		if _, err := fmt.Fprintln(w, x); err != nil {
-			return err
-		}
-	}
-	for _, f := range r.Judgement.Findings {
-		text := fmt.Sprintf("%-10s %-9s looked at %d in %v", f.Checker, f.Verdict, f.Looked, f.Took.Round(time.Millisecond))
-		if f.Reason != "" {
-			text += ": " + f.Reason
-		}
-		if f.More > 0 {
-			text += fmt.Sprintf(": %d violations more than are told", f.More)
-		}
-		if _, err := fmt.Fprintln(w, text); err != nil {
-			return err
-		}
-	}
-	for _, c := range r.Judgement.Coverage {
-		if _, err := fmt.Fprintf(w, "%-18s %d of at least %d\n", c.Name, c.Seen, c.Wanted); err != nil {
-			return err
-		}
-	}
-	for _, kind := range slices.Sorted(maps.Keys(r.history.Terms.Off)) {
-		if _, err := fmt.Fprintf(w, "fault %-12s off: %s\n", kind, r.history.Terms.Off[kind]); err != nil {
-			return err
-		}
-	}
-	if r.Judgement.Verdict == check.Unknown {
-		for _, reason := range r.Judgement.Reasons {
-			if _, err := fmt.Fprintf(w, "unknown because of %s\n", reason); err != nil {
-				return err
-			}
-		}
-	}
-	_, err := fmt.Fprintf(w, "verdict: %s\n", r.Judgement.Verdict)
-	return err
 }
 
 // WriteFiles writes the three files into a folder.
@@ -252,8 +211,10 @@ func (r *Report) HTML(w io.Writer) error {
 		Operations int
 		Faults     int
 		Seconds    float64
+		Coverage   []check.Covered
+		Injected   string
 		Checkers   map[string]check.Checker
-	}{r, r.history.Terms, tl, len(r.history.Ops), len(r.history.Faults), tl.end.Seconds(), byName()})
+	}{r, r.history.Terms, tl, len(r.history.Ops), len(r.history.Faults), tl.end.Seconds(), r.coverage(), r.injected(), byName()})
 }
 
 func byName() map[string]check.Checker {

@@ -34,11 +34,19 @@ type Run struct {
 	Terms   *history.Terms // of the history's first line
 	// Log returns where a node or a replica logs; nil is nowhere.
 	Log func(name string) io.Writer
+
+	// Deprecated: Folder is ignored. The arena writes no files.
+	Folder string
+	// Deprecated: Set History.Tell, which Progress replaces if it is not nil.
+	Progress func(Progress)
 }
 
 // Do runs a plan in a bubble of its own. The error says why the run could not
 // be carried out; what it found is in the history.
 func Do(t *testing.T, r Run) (err error) {
+	if r.Progress != nil {
+		r.History.Tell = r.Progress
+	}
 	defer func() {
 		// The bubble panics if anything in it is left behind. The history
 		// says so already, with what it is.

@@ -386,8 +386,10 @@ func (u *use) finish(w *write) error {
 		return errCrashed
 	}
 	delete(u.pending, w)
-	if u.disk.diskFaults().failing > 0 {
-		u.tear(w) // nobody is told how far it came
+	if faults := u.disk.diskFaults(); faults.failing > 0 {
+		if faults.full == 0 {
+			u.tear(w) // nobody is told how far it came
+		}
 		return errDisk
 	}
 	return w.apply(len(w.steps))
@@ -443,6 +445,7 @@ var errDisk = errors.New("input/output error")
 // DiskFaults are what faults do to a disk. The zero value does nothing.
 type diskFaults struct {
 	failing int           // faults that make each write fail
+	full    int           // those of them that store nothing
 	hung    int           // faults that hang it
 	release chan struct{} // closed when nothing hangs it any more
 	delay   time.Duration // of each write
@@ -453,6 +456,11 @@ type diskFaults struct {
 // nevertheless. The returned function takes it back.
 func (d *Disk) Fail() (heal func()) {
 	return d.change(func(a *diskFaults) { a.failing++ }, func(a *diskFaults) { a.failing-- })
+}
+
+// Fill makes every write fail without storing anything, until heal is called.
+func (d *Disk) Fill() (heal func()) {
+	return d.change(func(a *diskFaults) { a.failing++; a.full++ }, func(a *diskFaults) { a.failing--; a.full-- })
 }
 
 // Slow makes every write take longer, on top of what others add. The returned

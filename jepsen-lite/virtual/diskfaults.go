@@ -17,6 +17,11 @@ func (a *arena) failDisks(_ *plan.Fault, names []string) func() {
 	return a.onDisks(names, (*server).excuse, (*Disk).Fail, (*server).crash)
 }
 
+// fillDisks is failDisks for disks that have no free space.
+func (a *arena) fillDisks(_ *plan.Fault, names []string) func() {
+	return a.onDisks(names, (*server).excuse, (*Disk).Fill, (*server).crash)
+}
+
 // hangDisks makes the disks of nodes hang. Each node waits for its own, and goes on.
 func (a *arena) hangDisks(_ *plan.Fault, names []string) func() {
 	return a.onDisks(names, (*server).hinder, (*Disk).Hang, func(*server) {})

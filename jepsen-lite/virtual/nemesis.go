@@ -60,6 +60,7 @@ var takes = map[string]take{
 	plan.Clock:        (*arena).setClocks,
 	plan.ClockJump:    (*arena).jumpClocks,
 	plan.DiskFail:     (*arena).failDisks,
+	plan.DiskFull:     (*arena).fillDisks,
 	plan.DiskSlow:     (*arena).slowDisks,
 	plan.DiskHang:     (*arena).hangDisks,
 	plan.BitFlip:      (*arena).flipBits,

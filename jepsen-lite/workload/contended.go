@@ -10,7 +10,6 @@ import (
 	"example.com/tenure"
 	"example.com/tenure/holder"
 	"example.com/tenure/jepsen-lite/history"
-	"example.com/tenure/jepsen-lite/plan"
 )
 
 // A contender is a replica's wish for one key. It takes the key when it can,
@@ -30,9 +29,9 @@ const (
 	mostWork  = 150                   // writes and reads of a tenure
 )
 
-// contend makes the process contend for the plan's keys.
-func (p *Process) contend() {
-	for _, key := range p.cfg.Plan.KeysOf(plan.Contended) {
+// contend makes the process contend for the keys of a workload.
+func (p *Process) contend(workload string) {
+	for _, key := range p.cfg.Plan.KeysOf(workload) {
 		c := &contender{Process: p, key: key, rng: p.rng(key)}
 		p.work.Go(c.run)
 	}

@@ -74,6 +74,9 @@ type Config struct {
 	Pass func(at Point) bool
 
 	Logger hclog.Logger
+
+	// Deprecated: Folder is ignored. No workload writes files.
+	Folder string
 }
 
 // A Process is one incarnation of a replica at its work.
@@ -112,7 +115,8 @@ func Start(ctx context.Context, cfg Config) (*Process, error) {
 
 // workloads start what each workload of a plan does in a process.
 var workloads = map[string]func(*Process){
-	plan.Contended: (*Process).contend,
+	plan.Contended: func(p *Process) { p.contend(plan.Contended) },
+	plan.Ledger:    func(p *Process) { p.contend(plan.Ledger) },
 	plan.Batches:   (*Process).batch,
 	plan.TTLs:      (*Process).changeTTLs,
 	plan.Tenants:   (*Process).serveTenants,

@@ -1,0 +1,85 @@
+package report
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"example.com/tenure/internal/input"
+	"example.com/tenure/jepsen-lite/check"
+	"example.com/tenure/jepsen-lite/history"
+	"example.com/tenure/jepsen-lite/plan"
+)
+
+// Text writes the report for a terminal: violations first, the verdict last.
+// It escapes control characters that come from the history.
+func (r *Report) Text(w io.Writer) error {
+	var b strings.Builder
+	line := func(format string, args ...any) { fmt.Fprintln(&b, input.Escape(fmt.Sprintf(format, args...))) }
+	for _, x := range r.Explanations {
+		fmt.Fprintln(&b, x)
+	}
+	for _, f := range r.Judgement.Findings {
+		detail := ""
+		if f.Reason != "" {
+			detail = ": " + f.Reason
+		}
+		if f.More > 0 {
+			detail += fmt.Sprintf(": %d more violations not shown", f.More)
+		}
+		line("%-10s %-9s checked %d in %v%s", f.Checker, f.Verdict, f.Looked, f.Took.Round(time.Millisecond), detail)
+	}
+	for _, c := range r.coverage() {
+		line("%-18s %d of at least %d", c.Name, c.Seen, c.Wanted)
+	}
+	line("faults injected: %s", r.injected())
+	for _, kind := range slices.Sorted(maps.Keys(r.history.Terms.Off)) {
+		line("fault %-12s off: %s", kind, r.history.Terms.Off[kind])
+	}
+	if r.Judgement.Verdict == check.Unknown {
+		for _, reason := range r.Judgement.Reasons {
+			line("inconclusive: %s", reason)
+		}
+	}
+	line("verdict: %s", r.Judgement.Verdict)
+	_, err := io.WriteString(w, b.String())
+	return err
+}
+
+// coverage returns the rows that the arena can observe. A zero in any other row
+// would wrongly suggest that the event did not happen.
+func (r *Report) coverage() []check.Covered {
+	return slices.DeleteFunc(slices.Clone(r.Judgement.Coverage), func(c check.Covered) bool {
+		if c.Seen > 0 || c.Wanted > 0 {
+			return false
+		}
+		fleet := r.history.Terms.Arena == plan.Fleet
+		switch c.Name {
+		case check.UnknownOutcomes, check.AcknowledgedData:
+			return false
+		case check.Successions:
+			return !fleet || !r.history.Terms.Tell(history.TellsEpochs)
+		case check.ListedKeys:
+			return !fleet || !r.history.Terms.Tell(history.TellsData)
+		}
+		return fleet
+	})
+}
+
+// injected counts the faults by kind, as in "2 kill-holder, 1 pause-holder".
+func (r *Report) injected() string {
+	counts := make(map[string]int)
+	for _, s := range r.history.Faults {
+		counts[s.Event.F]++
+	}
+	delete(counts, history.Stall)
+	var parts []string
+	for _, kind := range slices.Sorted(maps.Keys(counts)) {
+		parts = append(parts, fmt.Sprintf("%d %s", counts[kind], kind))
+	}
+	return cmp.Or(strings.Join(parts, ", "), "none")
+}
