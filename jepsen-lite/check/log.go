@@ -39,6 +39,7 @@ type replayed struct {
 	commands []*version            // in log order
 	byKey    map[string][]*version // likewise, each list starts with the empty row
 	floor    uint64                // of the forgotten epochs of keys without a record
+	stopped  bool                  // the floor does not move
 	base     uint64                // below all epochs, since the cluster was founded
 	tenures  []*history.Event      // by number, from 1: the command that began it
 	epochs   []uint64              // likewise: its epoch
@@ -59,12 +60,36 @@ func replay(h *history.History) *replayed {
 	r := &replayed{byKey: make(map[string][]*version)}
 	for _, e := range log {
 		if e.F == history.Cluster {
-			r.base = max(r.base, e.Epoch)
+			r.configure(e)
 		} else {
 			r.apply(e)
 		}
 	}
 	return r
+}
+
+// configure applies a cluster command.
+func (r *replayed) configure(e *history.Event) {
+	r.base = max(r.base, e.Epoch)
+	if e.Floor == "" {
+		return
+	}
+	r.stopped = e.Floor == history.FloorStopped
+	for key, list := range r.byKey {
+		last := list[len(list)-1].row
+		if v := (&version{row: last, before: last, event: e}); r.dropIfForgotten(v) {
+			r.byKey[key] = append(list, v)
+		}
+	}
+}
+
+// dropIfForgotten drops a free record that has no live epoch, if the floor can move.
+func (r *replayed) dropIfForgotten(v *version) bool {
+	if r.stopped || !v.known || v.held || v.forgotten != v.epoch {
+		return false
+	}
+	r.floor, v.known = max(r.floor, v.epoch), false
+	return true
 }
 
 // at returns a key's versions.
@@ -92,10 +117,7 @@ func (r *replayed) apply(e *history.Event) {
 	if v.grants() {
 		r.tenures, r.epochs = append(r.tenures, e), append(r.epochs, v.epoch)
 	}
-	if v.known && !v.held && v.forgotten == v.epoch {
-		r.floor = max(r.floor, v.epoch)
-		v.known = false
-	}
+	r.dropIfForgotten(v)
 	r.commands = append(r.commands, v)
 	r.byKey[e.Key] = append(list, v)
 }

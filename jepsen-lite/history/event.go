@@ -79,6 +79,16 @@ const (
 	Stood     = "stood"  // the watch still stood when everything was quiet, and had had its time to tell all up to Index
 )
 
+// The states of the forgotten floor.
+const (
+	FloorMoving  = "moving"  // a released and forgotten key loses its record and raises the floor
+	FloorStopped = "stopped" // such a key keeps its record
+)
+
+// newestVersion is the newest history format. Version 2 adds the floor's state
+// and on-demand tenants.
+const newestVersion = 2
+
 // Stall is the fault that no plan asked for: the host lets a process wait for its
 // turn, or for its disk. What happens meanwhile has a cause.
 const Stall = "stall"
@@ -133,6 +143,10 @@ type Event struct {
 	Number uint64 `json:"number,omitempty"` // of a logged command that names its tenure by it: the n-th that was ever granted
 	Forget bool   `json:"forget,omitempty"` // a release that also forgets, or an acquire whose tenure is forgotten with its end
 
+	// Floor is the state in which a logged cluster command puts the forgotten floor:
+	// [FloorStopped], [FloorMoving], or "" for no change. The floor starts out moving.
+	Floor string `json:"floor,omitempty"`
+
 	// Evidence of a logged acquire: what its proposer saw expire.
 	SeenEpoch uint64 `json:"seen_epoch,omitempty"`
 	SeenIndex uint64 `json:"seen_index,omitempty"`
@@ -169,10 +183,11 @@ type Event struct {
 // Terms say how a run is to be judged. They stand in its first line, so that a
 // history can be checked without anything else.
 type Terms struct {
-	Seed   uint64 `json:"seed"`
-	Arena  string `json:"arena"`
-	Commit string `json:"commit,omitempty"` // of the product under test
-	Replay string `json:"replay,omitempty"` // the command that runs the plan again
+	Version int    `json:"version,omitempty"` // of the format; 0 means 1
+	Seed    uint64 `json:"seed"`
+	Arena   string `json:"arena"`
+	Commit  string `json:"commit,omitempty"` // of the product under test
+	Replay  string `json:"replay,omitempty"` // the command that runs the plan again
 
 	TTL    time.Duration `json:"ttl,omitempty"`    // that most of the run's tenures have
 	Margin time.Duration `json:"margin,omitempty"` // that most of its holders keep
@@ -233,6 +248,8 @@ func (t *Terms) Fastest() float64 { return max(1, t.FastestNode) }
 
 func (t *Terms) validate() error {
 	switch {
+	case t.Version < 0 || t.Version > newestVersion:
+		return fmt.Errorf("format version %d is not supported (the newest is %d): use a newer jepsen-lite", t.Version, newestVersion)
 	case t.ClockError < 0:
 		return fmt.Errorf("clock_error %d must not be negative", t.ClockError)
 	case t.Available < 0:
@@ -293,7 +310,7 @@ var checks = map[Kind]func(*Event) error{
 	Log: func(e *Event) error {
 		named := e.F == Cluster || e.Number != 0 || e.Key != "" && e.Owner != ""
 		return errors.Join(need("index", e.Index != 0), need("key and owner, or number", named),
-			oneOf("f", e.F, logged...))
+			oneOf("f", e.F, logged...), oneOf("floor", e.Floor, "", FloorMoving, FloorStopped))
 	},
 	Watch: func(e *Event) error {
 		index := e.Index != 0 || e.F == Began || e.F == Stood // of a node that has applied nothing yet

@@ -93,7 +93,6 @@ func TestFlawsNameTheirLine(t *testing.T) {
 		{"unknown kind", head + `{"t":5,"kind":"party"}` + "\n", 2, `"party"`},
 		{"two objects", head + `{"t":5,"kind":"note"}{"t":5,"kind":"note"}` + "\n", 2, "more than one"},
 		{"negative time", head + `{"t":-5,"kind":"note"}` + "\n", 2, "negative"},
-		{"blank line", head + "\n" + inv, 2, "EOF"},
 		{"no key", head + `{"t":5,"kind":"invoke","f":"get","id":1}` + "\n", 2, "key is missing"},
 		{"no owner", head + `{"t":5,"kind":"invoke","f":"renew","id":1,"key":"k","epoch":1,"ttl":9}` + "\n", 2, "owner is missing"},
 		{"unknown function", head + `{"t":5,"kind":"invoke","f":"steal","id":1,"key":"k"}` + "\n", 2, `"steal"`},

@@ -88,7 +88,7 @@ func (p *Plan) Length() time.Duration { return time.Duration(p.Safety + p.Livene
 // Terms returns how a run of the plan is to be judged.
 func (p *Plan) Terms() *history.Terms {
 	return &history.Terms{
-		Seed: p.Seed, Arena: p.Arena, TTL: time.Duration(p.TTL), Margin: time.Duration(p.Margin),
+		Version: 2, Seed: p.Seed, Arena: p.Arena, TTL: time.Duration(p.TTL), Margin: time.Duration(p.Margin),
 		Timed: p.Timed(), FastestNode: p.fastestNode(), Available: time.Duration(p.Available), Overdue: p.overdue(), Coverage: p.Coverage,
 	}
 }

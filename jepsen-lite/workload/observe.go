@@ -149,8 +149,19 @@ func LogEvents(entry *raft.Log, stored time.Duration) ([]history.Event, error) {
 		events[i] = history.Event{
 			Kind: history.Log, Stored: stored, F: c.Kind.String(), Index: entry.Index, Term: entry.Term, Pos: i,
 			Key: c.Key, Owner: c.Owner, Epoch: max(c.Epoch, c.Settings.EpochBase), Req: c.RequestID, TTL: c.TTL, Number: c.Number.Serial,
-			SeenEpoch: c.Evidence.Epoch, SeenIndex: c.Evidence.GrantIndex,
+			SeenEpoch: c.Evidence.Epoch, SeenIndex: c.Evidence.GrantIndex, Floor: floorAfter(c.Settings),
 		}
 	}
 	return events, nil
+}
+
+// floorAfter returns the state in which a cluster command puts the forgotten floor.
+func floorAfter(s fsm.Settings) string {
+	switch {
+	case s.ResumeFloor:
+		return history.FloorMoving
+	case s.ClusterID != "" && s.Version >= 2:
+		return history.FloorStopped
+	}
+	return ""
 }
