@@ -6,6 +6,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+
+	"example.com/tenure/internal/osfile"
 )
 
 // A disk is the file system as the store uses it. It is the seam behind which
@@ -71,9 +73,5 @@ func (osDisk) rename(oldPath, newPath string) error { return os.Rename(oldPath, 
 func (osDisk) remove(path string) error { return os.Remove(path) }
 
 func (osDisk) syncDir(path string) error {
-	d, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
+	return osfile.SyncDir(path)
 }

@@ -1,0 +1,13 @@
+// Package osfile hides the differences between operating systems in writing files durably.
+package osfile
+
+import "errors"
+
+// SyncDir makes the creation, renaming and removal of files in dir durable.
+func SyncDir(dir string) error {
+	d, err := openDir(dir)
+	if err != nil {
+		return err
+	}
+	return errors.Join(d.Sync(), d.Close())
+}
