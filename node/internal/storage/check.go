@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"github.com/hashicorp/raft"
+
+	"example.com/tenure/fsm"
 )
 
 // keyCurrentTerm is where Raft keeps its term. It has one as soon as it has
@@ -133,7 +135,9 @@ func (g *Guarded) checkLog() (log logExtent, err error) {
 		if err := store.GetLog(index, entry); err != nil {
 			return log, err
 		}
-		if err := g.checkEntry(before, entry); err != nil {
+		if err := g.checkEntry(before, entry); errors.Is(err, fsm.ErrUnknown) {
+			return log, fmt.Errorf("%s: entry %d: %w; %s", g.inner.Name, index, err, adviseUpgrade)
+		} else if err != nil {
 			return log, g.damage("entry %d: %v", index, err)
 		}
 		before = entry

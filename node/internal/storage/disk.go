@@ -6,12 +6,11 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"runtime"
 	"slices"
-	"strings"
 	"time"
 
 	"example.com/tenure"
+	"example.com/tenure/internal/osfile"
 )
 
 // What a data folder holds.
@@ -29,14 +28,8 @@ const (
 	lostName      = "lost+found" // the file system's own, at the top of a volume
 )
 
-// format begins the file FORMAT.
-const format = "tenure data folder, format 2\n"
-
-const formatText = format + `
-One node of a cluster keeps here what it promised to the others: its votes, its
-log and its snapshots. It is of use to no other node. Don't change anything in
-it, and don't start a node from a copy.
-`
+// StagingName is the subdirectory from which [InstallStaged] takes a complete data directory.
+const StagingName = restoringName
 
 // Disk returns the storage in folder dir, which is made if it is not there: the
 // log in files of its own, which take one sync a write, the stable values in
@@ -86,17 +79,21 @@ func (d disk) openLocked() (Stores, error) {
 	if err := d.sync(); err != nil {
 		return Stores{}, err
 	}
-	snapshots, err := openSnapshots(filepath.Join(d.dir, snapshotsName))
+	if err := BlockFormat1(d.dir); err != nil {
+		return Stores{}, err
+	}
+	// The votes come first: bolt locks them, and opening the rest removes unfinished writes.
+	votes, err := openVotes(filepath.Join(d.dir, votesName))
 	if err != nil {
 		return Stores{}, err
+	}
+	snapshots, err := openSnapshots(filepath.Join(d.dir, snapshotsName))
+	if err != nil {
+		return Stores{}, errors.Join(err, votes.Close())
 	}
 	log, err := openLog(filepath.Join(d.dir, logName))
 	if err != nil {
-		return Stores{}, err
-	}
-	votes, err := openVotes(filepath.Join(d.dir, votesName))
-	if err != nil {
-		return Stores{}, errors.Join(err, log.Close())
+		return Stores{}, errors.Join(err, votes.Close())
 	}
 	return Stores{
 		Log: log, Stable: votes, Snapshots: snapshots, Name: d.dir,
@@ -107,8 +104,8 @@ func (d disk) openLocked() (Stores, error) {
 // ensure makes what a new folder holds. The votes get their name last, when all
 // is complete and on disk, so that whatever is missing beside them was lost.
 func (d disk) ensure() error {
-	if _, err := os.Lstat(filepath.Join(d.dir, formerName)); err == nil {
-		return fmt.Errorf("%s: it is of format 1, with its log in %s, and this program reads format 2: %s", d.dir, formerName, adviseJoin)
+	if err := d.checkNoFormat1(); err != nil {
+		return err
 	}
 	path := filepath.Join(d.dir, votesName)
 	_, err := os.Lstat(path)
@@ -162,21 +159,6 @@ func (d disk) sync() error {
 	return SyncFolder(d.dir)
 }
 
-func (d disk) checkFormat() error {
-	path := filepath.Join(d.dir, formatName)
-	found, err := os.ReadFile(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return &DamageError{Name: path, What: "it is missing"}
-	}
-	if err != nil {
-		return fmt.Errorf("%s: can't be read: %w", path, err)
-	}
-	if !strings.HasPrefix(string(found), format) {
-		return fmt.Errorf("%s says %q, and this program reads %q: run the version of tenure that wrote the folder", path, shorten(found), strings.TrimSpace(format))
-	}
-	return nil
-}
-
 // checkUnused refuses to make new votes beside what was stored under old ones.
 // An interrupted start leaves the log's first file without an entry.
 func (d disk) checkUnused(votes string) error {
@@ -221,7 +203,7 @@ func (d disk) make(votes string) error {
 	if err := first.file.Close(); err != nil {
 		return fmt.Errorf("%s: %w", log, err)
 	}
-	if err := writeSynced(filepath.Join(d.dir, formatName), []byte(formatText)); err != nil {
+	if err := writeSynced(filepath.Join(d.dir, formatName), []byte(format+formatNotice)); err != nil {
 		return err
 	}
 	fresh := filepath.Join(d.dir, votesNewName)
@@ -259,15 +241,25 @@ func Fill(dir string, write func(Storage) error) error {
 	if err := write(Disk(restoring)); err != nil {
 		return errors.Join(err, os.RemoveAll(restoring))
 	}
+	return InstallStaged(dir)
+}
+
+// InstallStaged moves the data in [StagingName] into dir, whose lock the caller holds.
+// After an interruption it moves what is left.
+func InstallStaged(dir string) error {
+	if err := BlockFormat1(dir); err != nil {
+		return err
+	}
+	restoring := filepath.Join(dir, restoringName)
 	for _, name := range slices.Concat(parts, []string{votesName}) {
-		if err := os.Rename(filepath.Join(restoring, name), filepath.Join(dir, name)); err != nil {
+		if err := os.Rename(filepath.Join(restoring, name), filepath.Join(dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 		if err := SyncFolder(dir); err != nil { // or a power cut could leave the votes without the rest
 			return err
 		}
 	}
-	_ = os.RemoveAll(restoring) // only its lock is left
+	_ = os.RemoveAll(restoring) // it holds no data any more
 	return nil
 }
 
@@ -275,10 +267,7 @@ func Fill(dir string, write func(Storage) error) error {
 var parts = []string{formatName, logName, snapshotsName}
 
 // halfFilled says that Fill was broken off, which moves the votes last.
-func (d disk) halfFilled() bool {
-	_, err := os.Lstat(filepath.Join(d.dir, restoringName, votesName))
-	return err == nil
-}
+func (d disk) halfFilled() bool { return Initialized(filepath.Join(d.dir, restoringName)) }
 
 // vacate removes what a Fill left that was broken off, and refuses a folder with
 // anything else in it.
@@ -289,7 +278,7 @@ func (d disk) vacate() error {
 	}
 	for _, entry := range inside {
 		name := entry.Name()
-		if name == lockName || name == lostName || name == restoringName || d.halfFilled() && slices.Contains(parts, name) {
+		if name == lockName || name == lostName || name == blockerName || name == restoringName || d.halfFilled() && slices.Contains(parts, name) {
 			continue
 		}
 		return &tenure.InvalidError{Field: "dir", Value: fmt.Sprintf("%q", d.dir), Bound: fmt.Sprintf("a new or an empty folder: it has %s in it", name)}
@@ -327,20 +316,7 @@ func makeFolder(dir string) error {
 }
 
 // SyncFolder brings the names in a folder to the disk.
-func SyncFolder(dir string) error {
-	if runtime.GOOS == "windows" {
-		return nil // which has no such call
-	}
-	folder, err := os.Open(dir)
-	if err != nil {
-		return fmt.Errorf("%s: can't be opened to sync it: %w", dir, err)
-	}
-	defer folder.Close()
-	if err := folder.Sync(); err != nil {
-		return fmt.Errorf("%s: can't be synced: %w", dir, err)
-	}
-	return nil
-}
+func SyncFolder(dir string) error { return osfile.SyncDir(dir) }
 
 // writeSynced makes a file with that content, on the disk but for its name.
 func writeSynced(path string, content []byte) error {

@@ -78,7 +78,7 @@ func TestFolder(t *testing.T) {
 	for _, entry := range entries {
 		names = append(names, entry.Name())
 	}
-	if got := strings.Join(names, " "); got != "FORMAT lock log snapshots votes.db" {
+	if got := strings.Join(names, " "); got != "FORMAT lock log raft.db.new snapshots votes.db" {
 		t.Errorf("the folder holds %s", got)
 	}
 }
@@ -207,12 +207,12 @@ func TestOpen(t *testing.T) {
 		says   string // "" if it opens
 	}{
 		"nothing": {func(t *testing.T, dir string) {}, ""},
-		"a folder of the first format": {func(t *testing.T, dir string) {
+		"a directory in which release 68f3dd0 was started": {func(t *testing.T, dir string) {
 			write(t, filepath.Join(dir, formerName), "")
-		}, "it is of format 1, with its log in raft.db, and this program reads format 2: remove this node from the cluster, empty its folder, and let it join anew"},
+		}, "has data in two formats"},
 		"a folder of a later format": {func(t *testing.T, dir string) {
-			write(t, filepath.Join(dir, formatName), "tenure data folder, format 3\n")
-		}, "run the version of tenure that wrote the folder"},
+			write(t, filepath.Join(dir, formatName), "tenure data folder, format 4\n")
+		}, "keep the data directory and run the release that wrote it"},
 		"no format": {func(t *testing.T, dir string) {
 			os.Remove(filepath.Join(dir, formatName))
 		}, "FORMAT is damaged: it is missing"},
@@ -431,5 +431,30 @@ func TestCloseTwice(t *testing.T) {
 	}
 	if err := s.Close(); !errors.Is(err, os.ErrClosed) {
 		t.Errorf("a second Close: %v", err)
+	}
+}
+
+func TestPathIsNotAPattern(t *testing.T) {
+	g, err := openChecked(t, filepath.Join(quickDir(t), "a[1"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	g.Close()
+}
+
+// Windows cannot remove a snapshot that is being sent. A non-empty directory fails alike.
+func TestOldSnapshotThatCannotBeRemoved(t *testing.T) {
+	store := snapshotFiles{quickDir(t)}
+	if err := os.MkdirAll(filepath.Join(store.folder, "1-1-1", "busy"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	for i := range uint64(retainSnapshots) {
+		sink, err := store.Create(1, 2+i, 1, raft.Configuration{}, 1, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := sink.Close(); err != nil {
+			t.Fatal(err)
+		}
 	}
 }

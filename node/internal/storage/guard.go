@@ -38,6 +38,8 @@ type GuardConfig struct {
 	// StallAfter is how long a call into the log or the stable store may run
 	// before Stalled tells; 0 is DefaultStallAfter.
 	StallAfter time.Duration
+	// FailAfter is how long any call may run before the stores fail; 0 is no limit.
+	FailAfter time.Duration
 	// LeadsOthers says that this node leads, and that there is another voter.
 	// Raft's log asks in StoreLogs, on Raft's main loop, and answers Raft then
 	// before the entries are on the disk: whoever sends them to the followers must
@@ -163,6 +165,11 @@ func (g *Guarded) watched(op string, f func() error) error {
 func (g *Guarded) call(op string, f func() error) (err error) {
 	if err := g.begin(); err != nil {
 		return err
+	}
+	if limit := g.cfg.FailAfter; limit > 0 {
+		defer time.AfterFunc(limit, func() {
+			g.fail(&FailedError{Op: op, Err: fmt.Errorf("no response from the disk for %v", limit)})
+		}).Stop()
 	}
 	// Votes that were cut short, or a page of them that the disk can't read, fault
 	// when bolt touches its map. This makes it a panic on this goroutine.

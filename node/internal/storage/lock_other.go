@@ -1,13 +1,9 @@
-//go:build !unix || solaris || aix
+//go:build (!unix && !windows) || solaris || aix
 
 package storage
 
-import "io"
+import "os"
 
-// lockFolder does nothing where the system has no flock: bolt's own lock on its
-// file is then what keeps two processes apart.
-func lockFolder(string) (io.Closer, error) { return noLock{}, nil }
-
-type noLock struct{}
-
-func (noLock) Close() error { return nil }
+// tryLock always succeeds. On these systems bolt's lock on the votes, which are opened
+// first, keeps a second process out.
+func tryLock(*os.File) (locked bool, err error) { return true, nil }

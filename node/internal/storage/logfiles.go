@@ -29,6 +29,7 @@ import (
 // the same.
 type logFiles struct {
 	folder string
+	sync   func(*os.File) error
 
 	writing sync.Mutex // one at a time; what follows is the writer's
 	at      int        // end of the newest segment's records
@@ -70,7 +71,7 @@ const (
 
 // openLog opens the log in a folder.
 func openLog(folder string) (_ *logFiles, err error) {
-	l := &logFiles{folder: folder}
+	l := &logFiles{folder: folder, sync: syncData}
 	defer func() {
 		if err != nil {
 			l.closeFiles()
@@ -156,7 +157,7 @@ func (l *logFiles) load(number uint64) (ended bool, err error) {
 		return false, damaged("it can't be read at byte %d, though all of it was written", l.at)
 	}
 	_, err = file.WriteAt(make([]byte, end-l.at), int64(l.at))
-	if err = errors.Join(err, syncData(file)); err != nil {
+	if err = errors.Join(err, l.sync(file)); err != nil {
 		return false, fmt.Errorf("%s: what a crash left can't be wiped away: %w", path, err)
 	}
 	return false, nil
@@ -339,7 +340,7 @@ func (l *logFiles) Close() error {
 	defer l.writing.Unlock()
 	var err error
 	if l.failed == nil {
-		err = errors.Join(l.reach(false), syncData(l.newest().file))
+		err = l.syncReach(false)
 	}
 	l.failed = ErrClosed
 	return errors.Join(err, l.closeFiles())
@@ -385,7 +386,7 @@ func (l *logFiles) write(sync bool) (err error) {
 	if !sync {
 		return nil
 	}
-	if err := syncData(newest.file); err != nil {
+	if err := l.sync(newest.file); err != nil {
 		return err
 	}
 	return l.reach(false)
@@ -397,6 +398,16 @@ func (l *logFiles) reach(ended bool) error {
 	newest := l.newest()
 	_, err := newest.file.WriteAt(encodeReach(newest.number, l.at, ended), headReach)
 	return err
+}
+
+// syncReach is reach for records that may be unsynced, such as a deletion. They must be
+// on disk before the head refers to them, or a power cut would look like damage.
+func (l *logFiles) syncReach(ended bool) error {
+	file := l.newest().file
+	if err := l.sync(file); err != nil {
+		return err
+	}
+	return errors.Join(l.reach(ended), l.sync(file))
 }
 
 // makeRoom begins a new segment if so many bytes don't fit into the newest.
@@ -417,11 +428,7 @@ func (l *logFiles) makeRoom(size int) error {
 	if err != nil {
 		return err
 	}
-	// The head must not say of a deletion that it is there before it is.
-	if l.failed = syncData(newest.file); l.failed == nil {
-		l.failed = errors.Join(l.reach(true), syncData(newest.file))
-	}
-	if l.failed != nil {
+	if l.failed = l.syncReach(true); l.failed != nil {
 		return errors.Join(l.failed, next.file.Close())
 	}
 	l.mu.Lock()

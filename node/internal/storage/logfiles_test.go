@@ -399,3 +399,31 @@ func TestNothingFollowsAFailedWrite(t *testing.T) {
 		t.Fatal(err)
 	}
 }
+
+// A power cut during Close can persist the head and nothing else since the last sync.
+func TestPowerCutDuringCloseAfterDeletion(t *testing.T) {
+	folder := newLogFolder(t)
+	path := segmentPath(folder, 1)
+	l := mustOpenLog(t, folder)
+	var synced [][]byte
+	l.sync = func(*os.File) error {
+		b, err := os.ReadFile(path)
+		synced = append(synced, b)
+		return err
+	}
+	store(t, l, 1, 5)
+	if err := errors.Join(l.DeleteRange(1, 2), l.Close()); err != nil {
+		t.Fatal(err)
+	}
+	for i := 1; i < len(synced); i++ {
+		copy(synced[i-1], synced[i][:segmentHead])
+		if err := os.WriteFile(path, synced[i-1], 0o600); err != nil {
+			t.Fatal(err)
+		}
+		reopened := mustOpenLog(t, folder)
+		if reopened.last() != 5 {
+			t.Errorf("power cut in sync %d: the log ends at %d", i, reopened.last())
+		}
+		reopened.Close()
+	}
+}

@@ -29,17 +29,21 @@ type snapshotFiles struct{ folder string }
 
 // openSnapshots removes what interrupted snapshots left.
 func openSnapshots(folder string) (snapshotFiles, error) {
-	unfinished, err := filepath.Glob(filepath.Join(folder, "*"+snapshotTemp))
-	if err != nil {
-		return snapshotFiles{}, fmt.Errorf("%s: %w", folder, err)
+	files, err := os.ReadDir(folder)
+	if errors.Is(err, fs.ErrNotExist) {
+		return snapshotFiles{}, &DamageError{Name: folder, What: "it is missing"}
 	}
-	for _, path := range unfinished {
+	if err != nil {
+		return snapshotFiles{}, err
+	}
+	for _, file := range files {
+		if !strings.HasSuffix(file.Name(), snapshotTemp) {
+			continue
+		}
+		path := filepath.Join(folder, file.Name())
 		if err := os.RemoveAll(path); err != nil {
 			return snapshotFiles{}, fmt.Errorf("%s: an unfinished snapshot, can't be removed: %w", path, err)
 		}
-	}
-	if _, err := os.Stat(folder); errors.Is(err, fs.ErrNotExist) {
-		return snapshotFiles{}, &DamageError{Name: folder, What: "it is missing"}
 	}
 	return snapshotFiles{folder}, nil
 }
@@ -158,10 +162,9 @@ func (f *snapshotFile) Close() error {
 		return err
 	}
 	for _, old := range names[min(len(names), retainSnapshots):] {
-		// Another snapshot that ends now may have removed it: Raft's own, or one from its leader.
-		if err := os.Remove(filepath.Join(f.store.folder, old.id)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return err
-		}
+		// This fails if a concurrent snapshot removed it, and on Windows while it is being
+		// sent to a follower. The next snapshot tries again.
+		_ = os.Remove(filepath.Join(f.store.folder, old.id))
 	}
 	return nil
 }

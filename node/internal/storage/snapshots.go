@@ -12,6 +12,8 @@ import (
 	"syscall"
 
 	"github.com/hashicorp/raft"
+
+	"example.com/tenure/internal/osfile"
 )
 
 // guardedSnapshots is the guarded snapshot store. Its calls are not
@@ -23,7 +25,7 @@ type guardedSnapshots struct{ g *Guarded }
 
 // isShortage tells what is missing from what is broken.
 func isShortage(err error) bool {
-	return isLackOfFiles(err) || errors.Is(err, syscall.ENOMEM) || errors.Is(err, syscall.ENOSPC)
+	return isLackOfFiles(err) || errors.Is(err, syscall.ENOMEM) || osfile.IsDiskFull(err)
 }
 
 // Shortages returns how many calls for snapshots have failed by one.

@@ -42,8 +42,9 @@ var (
 
 // What can be done about a failure, as messages say it.
 const (
-	adviseDisk = "see to the disk and restart the node, which has lost nothing that it acknowledged"
-	adviseJoin = "remove this node from the cluster, empty its folder, and let it join anew"
+	adviseDisk    = "repair the disk and restart the node; no acknowledged data is lost"
+	adviseJoin    = "if a majority of the voters is healthy, empty this data directory and restart the node with the same flags; otherwise keep it and recover from another node or a backup"
+	adviseUpgrade = "keep the data directory and run the release that wrote it, or a newer one"
 )
 
 // A FailedError says why the stores of a node stopped for good.

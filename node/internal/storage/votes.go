@@ -162,28 +162,9 @@ var order = binary.NativeEndian
 // readBolt returns the newest value under keyValues. Everything on the way to it
 // must be exactly as raft-boltdb makes it.
 func readBolt(b []byte) ([]byte, error) {
-	first, err := readMeta(b, 0)
+	f, newer, err := parseBolt(b)
 	if err != nil {
-		return nil, fmt.Errorf("its first meta page: %w", err)
-	}
-	pageSize := uint64(order.Uint32(first[8:]))
-	second, err := readMeta(b, pageSize)
-	if err != nil {
-		return nil, fmt.Errorf("its second meta page: %w", err)
-	}
-	// A write that a power cut interrupts leaves the old meta page or the new
-	// one, as all of it is in one sector of the disk.
-	txid := func(meta []byte) uint64 { return order.Uint64(meta[48:]) }
-	newer, older := first, second
-	if txid(second) > txid(first) {
-		newer, older = second, first
-	}
-	if txid(newer) != txid(older)+1 {
-		return nil, errors.New("its two meta pages do not belong together")
-	}
-	f := boltFile{b, pageSize, order.Uint64(newer[40:])}
-	if f.pages > uint64(len(b))/pageSize {
-		return nil, fmt.Errorf("it has %d bytes, but should have %d pages of %d: it was cut short", len(b), f.pages, pageSize)
+		return nil, err
 	}
 	if err := f.checkFree(order.Uint64(newer[32:])); err != nil {
 		return nil, err
@@ -211,6 +192,34 @@ func readBolt(b []byte) ([]byte, error) {
 		return nil, err
 	}
 	return values[0], nil
+}
+
+// parseBolt checks both meta pages and returns the newer one.
+func parseBolt(b []byte) (boltFile, []byte, error) {
+	first, err := readMeta(b, 0)
+	if err != nil {
+		return boltFile{}, nil, fmt.Errorf("its first meta page: %w", err)
+	}
+	pageSize := uint64(order.Uint32(first[8:]))
+	second, err := readMeta(b, pageSize)
+	if err != nil {
+		return boltFile{}, nil, fmt.Errorf("its second meta page: %w", err)
+	}
+	// A write that a power cut interrupts leaves the old meta page or the new
+	// one, as all of it is in one sector of the disk.
+	txid := func(meta []byte) uint64 { return order.Uint64(meta[48:]) }
+	newer, older := first, second
+	if txid(second) > txid(first) {
+		newer, older = second, first
+	}
+	if txid(newer) != txid(older)+1 {
+		return boltFile{}, nil, errors.New("its two meta pages do not belong together")
+	}
+	f := boltFile{b, pageSize, order.Uint64(newer[40:])}
+	if f.pages > uint64(len(b))/pageSize {
+		return boltFile{}, nil, fmt.Errorf("it has %d bytes, but should have %d pages of %d: it was cut short", len(b), f.pages, pageSize)
+	}
+	return f, newer, nil
 }
 
 // A boltFile is a file with so many pages in use.

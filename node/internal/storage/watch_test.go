@@ -135,3 +135,18 @@ func TestSlowSnapshot(t *testing.T) {
 		}
 	})
 }
+
+func TestFailAfter(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newGuarded(t, Memory())
+		defer g.Close()
+		g.cfg.FailAfter = time.Minute
+		for i, delay := range []time.Duration{59 * time.Second, 59 * time.Second, 61 * time.Second} {
+			g.faults.on("StoreLogs", func() error { time.Sleep(delay); return nil })
+			err := g.ForNode().Log.StoreLog(command(uint64(i+1), 1))
+			if want := delay > time.Minute; (err != nil) != want || (g.Err() != nil) != want {
+				t.Errorf("a write of %v returned %v; the guard reports %v", delay, err, g.Err())
+			}
+		}
+	})
+}
