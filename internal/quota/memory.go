@@ -5,8 +5,14 @@ import (
 	"runtime/debug"
 )
 
-// FromMemory returns the quota that fits the memory limits of this process.
-func FromMemory() Quota { return fromLimits(hardLimit(), debug.SetMemoryLimit(-1)) }
+// New returns a quota of maxKeys keys. For 0 it derives the quota from the memory
+// limits of this process, and for a negative number there is none.
+func New(maxKeys int) Quota {
+	if maxKeys != 0 {
+		return Quota{Keys: max(maxKeys, 0)}
+	}
+	return fromLimits(hardLimit(), debug.SetMemoryLimit(-1))
+}
 
 const (
 	unlimited = math.MaxInt64
