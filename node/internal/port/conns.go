@@ -260,6 +260,9 @@ func (c *conn) Role() auth.Role {
 	return auth.Node
 }
 
+// Caller serves [auth.CallerOf].
+func (c *conn) Caller() auth.Caller { return auth.CallerOf(c.Conn) }
+
 // CloseWrite ends what this end sends, where the network can do that. An
 // http.Server looks for it, so that a client which is still sending when it is
 // refused gets to read why.
