@@ -10,6 +10,7 @@ import (
 
 	"example.com/tenure"
 	"example.com/tenure/internal/httpapi"
+	"example.com/tenure/internal/input"
 )
 
 var statusVerb = verb{
@@ -42,6 +43,15 @@ func (c *call) status(s httpapi.Status) error {
 		{"KEYS", fmt.Sprintf("%d, %d of them held", s.Records, s.Held)},
 		{"WAITING", strconv.Itoa(s.Waiting)},
 	}}
+	if s.FormatVersion != 0 {
+		t.rows = append(t.rows, []string{"FORMAT", fmt.Sprint(s.FormatVersion)}, []string{"FLOOR", s.Floor})
+	}
+	if s.KeyQuota != 0 {
+		t.rows = append(t.rows, []string{"KEY QUOTA", strconv.Itoa(s.KeyQuota)})
+	}
+	if s.RestoreWaitMillis != 0 {
+		t.rows = append(t.rows, []string{"RESTORED", "no key is granted for another " + millis(s.RestoreWaitMillis)})
+	}
 	if s.WaitsFor != "" {
 		t.rows = append(t.rows, []string{"WAITS FOR", s.WaitsFor})
 	}
@@ -95,7 +105,7 @@ could not, or that nobody should have to ask.
 		id, addr := c.operand("ID", nil), c.operand("ADDR", nil)
 		nonvoter := c.toggle("nonvoter", "let it follow without a vote")
 		return c.place().asks(func(ctx context.Context, client *httpapi.Client) error {
-			request := httpapi.JoinRequest{ID: id.value, Addr: addr.value, Nonvoter: *nonvoter}
+			request := httpapi.JoinRequest{ID: id.value, Addr: input.TrimAddr(addr.value), Nonvoter: *nonvoter}
 			if err := client.Join(ctx, request); err != nil {
 				return err
 			}
@@ -158,7 +168,7 @@ func (c *call) did(object any, format string, args ...any) error {
 	if c.out.json() {
 		return c.out.object(object)
 	}
-	return c.out.text(fmt.Sprintf(format, args...) + "\n")
+	return c.out.text(input.EscapeLines(fmt.Sprintf(format, args...)) + "\n")
 }
 
 var finalizeVerb = verb{
@@ -187,15 +197,16 @@ var clusterVerb = verb{
 		largest := c.duration("largest-ttl", "the longest TTL that the cluster grants from now on", -1, func(ttl time.Duration) error {
 			return tenure.ValidateTTL(ttl, tenure.MaxTTL)
 		})
-		known := c.toggle("stores-known", "end what a restore has begun")
+		known := c.toggle("stores-known", "let the forgotten floor move; unsafe if a store has data of keys without a record")
+		stop := c.toggle("stop-floor", "stop the forgotten floor, so that a forget affects only its own key")
 		c.afterwards(func() error {
-			if !c.given("largest-ttl") && !*known {
-				return c.usage("what is to change? Say --largest-ttl or --stores-known")
+			if !c.given("largest-ttl") && !*known && !*stop {
+				return c.usage("nothing to change: set --largest-ttl, --stop-floor or --stores-known")
 			}
 			return nil
 		})
 		return c.configure(func() httpapi.ClusterRequest {
-			request := httpapi.ClusterRequest{StoresKnown: *known}
+			request := httpapi.ClusterRequest{StoresKnown: *known, StopFloor: *stop}
 			if c.given("largest-ttl") {
 				request.LargestTTLMillis = largest.Milliseconds()
 			}

@@ -18,6 +18,7 @@ import (
 
 	"example.com/tenure"
 	"example.com/tenure/internal/httpapi"
+	"example.com/tenure/internal/input"
 )
 
 // The scripts in testdata show what a user sees. These tests are for what a real
@@ -161,7 +162,7 @@ func TestNamesAreVisible(t *testing.T) {
 			t.Errorf("%q is printed as %q, want %s", name, stdout, want)
 		}
 	}
-	if got := visible("a\u202eb\x1b[2J\n"); got != `a\u202eb\x1b[2J`+"\n" {
+	if got := input.EscapeLines("a\u202eb\x1b[2J\n"); got != `a\u202eb\x1b[2J`+"\n" {
 		t.Errorf("visible = %q", got)
 	}
 }
@@ -287,14 +288,6 @@ func TestEnvironment(t *testing.T) {
 	}
 	if len(got) != 6 {
 		t.Errorf("environment %q, want 6 entries", got)
-	}
-}
-
-func TestQuoteArg(t *testing.T) {
-	for text, want := range map[string]string{"": "''", "r1/ab": "r1/ab", "a b": "'a b'", "it's": `'it'\''s'`, "$x": "'$x'", "ü": "'ü'"} {
-		if got := quoteArg(text); got != want {
-			t.Errorf("quoteArg(%q) = %s, want %s", text, got, want)
-		}
 	}
 }
 

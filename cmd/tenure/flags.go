@@ -2,7 +2,6 @@ package main
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"flag"
 	"fmt"
@@ -13,8 +12,7 @@ import (
 	"time"
 
 	"example.com/tenure"
-	"example.com/tenure/auth"
-	"example.com/tenure/internal/httpapi"
+	"example.com/tenure/internal/input"
 )
 
 // flags reads the arguments of one verb: package flag, but that flags may stand
@@ -28,12 +26,16 @@ type flags struct {
 	tail     *[]string // takes what follows "--"; nil if it is operands, too
 	tailName string
 	checks   []func() error // made once all has been read
-	refused  error          // why a value was refused, the first one
+	// variable, if set, returns the environment variable for a flag that is not given.
+	variable func(flag string) (name, value string)
+	source   string // the variable being read, for errors
+	refused  error  // why a value was refused, the first one
 }
 
 // A flagRow describes a flag in the help.
 type flagRow struct {
 	name     string
+	short    string // one-letter alias, shown in the help
 	value    string // placeholder, "" for a switch
 	usage    string
 	required bool
@@ -71,6 +73,7 @@ func (f *flags) parse(args []string) error {
 		}
 		operands, args = append(operands, args[0]), args[1:]
 	}
+	f.readVariables()
 	if f.refused != nil {
 		return f.refused
 	}
@@ -83,6 +86,19 @@ func (f *flags) parse(args []string) error {
 		return err
 	}
 	return f.check()
+}
+
+// readVariables sets the flags that were not given from the environment.
+func (f *flags) readVariables() {
+	if f.variable == nil {
+		return
+	}
+	for _, row := range f.rows {
+		if name, value := f.variable(row.name); value != "" && !f.given(row.name) {
+			f.source = name
+			_ = f.set.Set(row.name, value) // an invalid value is recorded in f.refused
+		}
+	}
 }
 
 // explain turns what package flag says into the words of this program.
@@ -190,7 +206,7 @@ func (s setter) IsBoolFlag() bool   { return s.toggle }
 func (f *flags) add(row flagRow, set func(string) error) {
 	f.rows = append(f.rows, row)
 	f.set.Var(setter{toggle: row.value == "", set: func(value string) error {
-		if err := f.refuse(dashed(row.name), set(value)); err != nil && f.refused == nil {
+		if err := f.refuse(cmp.Or(f.source, dashed(row.name)), set(value)); err != nil && f.refused == nil {
 			f.refused = err
 		}
 		return nil
@@ -206,7 +222,7 @@ func invalid(field, value, bound string) error {
 func (f *flags) toggle(name, usage string) *bool {
 	value := new(bool)
 	f.add(flagRow{name: name, usage: usage}, func(text string) error {
-		parsed, err := strconv.ParseBool(text)
+		parsed, err := strconv.ParseBool(strings.TrimSpace(text))
 		if err != nil {
 			return invalid(name, strconv.Quote(text), "left out, or true or false")
 		}
@@ -229,6 +245,14 @@ func (f *flags) text(row flagRow, check func(string) error) *string {
 	return value
 }
 
+// list declares a flag whose items add up over all its occurrences.
+func (f *flags) list(row flagRow) *input.List {
+	items := new(input.List)
+	row.usage += "; repeatable"
+	f.add(row, items.Set)
+	return items
+}
+
 // duration declares a flag of a length of time. The fallback is shown in the
 // help unless it is negative.
 func (f *flags) duration(name, usage string, fallback time.Duration, check func(time.Duration) error) *time.Duration {
@@ -237,7 +261,7 @@ func (f *flags) duration(name, usage string, fallback time.Duration, check func(
 		usage += fmt.Sprintf(" (default %v)", fallback)
 	}
 	f.add(flagRow{name: name, value: "D", usage: usage}, func(text string) error {
-		parsed, err := time.ParseDuration(text)
+		parsed, err := time.ParseDuration(strings.TrimSpace(text))
 		if err != nil {
 			return invalid(name, strconv.Quote(text), "a duration such as 500ms, 10s or 1m30s")
 		}
@@ -251,7 +275,7 @@ func (f *flags) duration(name, usage string, fallback time.Duration, check func(
 func (f *flags) count(name, usage string, fallback, least, most int) *int {
 	value := &fallback
 	f.add(flagRow{name: name, value: "N", usage: usage}, func(text string) error {
-		parsed, err := strconv.Atoi(text)
+		parsed, err := strconv.Atoi(strings.TrimSpace(text))
 		if err != nil || parsed < least || parsed > most {
 			return invalid(name, strconv.Quote(text), fmt.Sprintf("a whole number from %d to %d", least, most))
 		}
@@ -288,15 +312,17 @@ const (
 // addrVariable is the environment's variable for --addr.
 const addrVariable = "TENURE_ADDR"
 
+// format declares --output and its short forms -o, -ojson and -otable.
 func (f *flags) format() *string {
-	format := formatTable
-	f.add(flagRow{name: "o", value: "FORMAT", usage: "table, or json for one JSON object a line (default table)"}, func(text string) error {
-		if text != formatTable && text != formatJSON {
-			return invalid("o", strconv.Quote(text), "table or json")
-		}
-		format = text
-		return nil
+	var format string
+	f.add(flagRow{name: "output", short: "o", value: "table|json", usage: "output format; json prints one object per line (default table)"}, func(text string) (err error) {
+		format, err = input.Choice("o", text, formatTable, formatJSON)
+		return err
 	})
+	f.set.Var(setter{set: func(text string) error { return f.set.Set("output", text) }}, "o", "")
+	for _, name := range []string{formatTable, formatJSON} {
+		f.set.Var(setter{toggle: true, set: func(string) error { return f.set.Set("output", name) }}, "o"+name, "")
+	}
 	return &format
 }
 
@@ -336,7 +362,7 @@ func (f *flags) requestID(usage string) *string {
 func (f *flags) epoch(required bool) *uint64 {
 	epoch := new(uint64)
 	f.add(flagRow{name: "epoch", value: "N", required: required, usage: "the tenure's epoch, as its acquire told"}, func(text string) error {
-		parsed, err := strconv.ParseUint(text, 10, 64)
+		parsed, err := strconv.ParseUint(strings.TrimSpace(text), 10, 64)
 		if err != nil {
 			return invalid("epoch", strconv.Quote(text), fmt.Sprintf("from 1 to %d", uint64(tenure.MaxEpoch)))
 		}
@@ -348,73 +374,6 @@ func (f *flags) epoch(required bool) *uint64 {
 
 func (f *flags) key() *operand { return f.operand("KEY", tenure.ValidateKey) }
 
-// A place is where the cluster is, as --addr or TENURE_ADDR say.
-type place struct {
-	addrs   []string
-	timeout *time.Duration // nil if nothing limits the call
-	tls     *auth.TLS      // without credentials for plain text
-}
-
-// client returns a client of the API.
-func (p *place) client() (*httpapi.Client, error) {
-	client, err := httpapi.NewClient(p.addrs...)
-	if err == nil && p.tls.Credentials != nil {
-		client.Secure(p.tls)
-	}
-	return client, err
-}
-
-// place declares --addr and --timeout.
-func (c *call) place() *place {
-	p := c.address()
-	p.timeout = c.timeout("how long to wait for an answer, and no longer")
-	return p
-}
-
-// address declares --addr.
-func (c *call) address() *place {
-	p := &place{tls: c.tls()}
-	given := c.text(flagRow{name: "addr", value: "HOST:PORT[,...]",
-		usage: fmt.Sprintf("some nodes of the cluster, tried in turn (default $%s, or %s)", addrVariable, defaultAddr)}, nil)
-	c.afterwards(func() error {
-		what, text := "--addr", *given
-		if !c.given("addr") {
-			what, text = addrVariable, cmp.Or(c.lookup(addrVariable), defaultAddr)
-		}
-		p.addrs = strings.Split(text, ",")
-		c.setenv(addrVariable, text)
-		_, err := httpapi.NewClient(p.addrs...)
-		return c.refuse(what, err)
-	})
-	return p
-}
-
-// asking returns the action that tells what a node answers in the time that --timeout
-// gives. What it asks may be a method of the client.
-func asking[T any](p *place, ask func(client *httpapi.Client, ctx context.Context) (T, error), tell func(T) error) action {
-	return p.asks(func(ctx context.Context, client *httpapi.Client) error {
-		answer, err := ask(client, ctx)
-		if err != nil {
-			return err
-		}
-		return tell(answer)
-	})
-}
-
-// asks returns the action that calls ask as place.ask does, in the time that --timeout gives.
-func (p *place) asks(ask func(ctx context.Context, client *httpapi.Client) error) action {
-	return func(ctx context.Context) error { return p.ask(ctx, 0, ask) }
-}
-
-// ask makes calls of the API. They may take as long as --timeout says, and
-// longer by extra.
-func (p *place) ask(ctx context.Context, extra time.Duration, ask func(ctx context.Context, client *httpapi.Client) error) error {
-	client, err := p.client()
-	if err != nil {
-		return err
-	}
-	defer client.Close()
-	ctx, cancel := context.WithTimeout(ctx, *p.timeout+extra)
-	defer cancel()
-	return ask(ctx, client)
+func (f *flags) oneOff() *bool {
+	return f.toggle("one-off", "keep no record after the tenure ends; for keys that are used once and guard no stored data")
 }

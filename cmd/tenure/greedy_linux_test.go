@@ -227,7 +227,7 @@ func attacks(t *testing.T) []*attack {
 	items := func(n int, item string) string {
 		return `{"owner":"greedy","ttl_ms":1000,"keys":[` + strings.Repeat(item+",", n-1) + item + `]}`
 	}
-	large := items(httpapi.MaxItems, `{"key":"`+strings.Repeat("k", 400)+`","request_id":"q"}`)
+	large := items(httpapi.PartItems, `{"key":"`+strings.Repeat("k", 400)+`","request_id":"q"}`)
 	acquires := func(n int, wait time.Duration) []byte {
 		ask := tenure.AcquireRequest{Owner: "greedy", Asks: slices.Repeat([]tenure.Ask{{Key: "tenant-1", RequestID: "q", TTL: time.Second, Wait: wait}}, n)}
 		commands, waits := fsm.Acquires(ask)
@@ -260,7 +260,7 @@ func attacks(t *testing.T) []*attack {
 		{name: "HTTP: queued acquires", clients: 80, act: sends(post(`{"key":"tenant-1","owner":"greedy","request_id":"q","ttl_ms":1000,"wait_ms":3600000}`)), told: waiting},
 		{name: "HTTP: watches", clients: 80, act: sends("GET /v1/watch HTTP/1.1\r\nHost: n1\r\n\r\n"), told: waiting},
 		{name: "HTTP: too many bytes", clients: 3, act: sends(post(strings.Repeat(" ", httpapi.MaxBody+1))), told: "must be at most 8388608 bytes"},
-		{name: "HTTP: too many items", clients: 3, act: sends(post(items(httpapi.MaxItems+1, "{}"))), told: "an array of at most 10000 items"},
+		{name: "HTTP: too many items", clients: 3, act: sends(post(items(httpapi.MaxItems+1, "{}"))), told: "an array of at most 100000 items"},
 		{name: "HTTP: millions of items", clients: 3, act: sends(post(items(2_000_000, "{}"))), told: memory},
 		{name: "HTTP: large items", clients: 8, act: sends(post(large)), told: memory},
 		{name: "HTTP: listings", clients: 60, act: sends(get("/v1/leases?limit=1000&cursor=a")), told: memory},

@@ -12,6 +12,7 @@ import (
 
 	"example.com/tenure"
 	"example.com/tenure/internal/httpapi"
+	"example.com/tenure/internal/input"
 	"example.com/tenure/internal/outcome"
 )
 
@@ -37,13 +38,17 @@ func (c *call) only(results []httpapi.Result) error {
 
 // leases prints records as a node sees them.
 func (c *call) leases(leases []httpapi.Lease) error {
+	return show(c.out, leaseTable(leases), leases...)
+}
+
+func leaseTable(leases []httpapi.Lease) table {
 	heading, _ := recordColumns(tenure.Record{})
 	t := table{heading: append(heading, "STATE", "TTL", "REMAINING")}
 	for _, l := range leases {
 		_, cells := recordColumns(l.Record)
 		t.rows = append(t.rows, append(cells, state(l), millis(l.TTLMillis), millis(l.RemainingMillis)))
 	}
-	return show(c.out, t, leases...)
+	return t
 }
 
 // state returns what a node makes of a record: held, expired (anybody may take
@@ -117,13 +122,14 @@ and finds the tenure that the first call made, or release by it.
 	prepare: func(c *call) action {
 		key, owner, ttl, wait := c.key(), c.owner(), c.ttl(), c.wait()
 		id := c.requestID("names this acquire: a call that is made again under the same id is the same acquire (default a random one)")
+		oneOff := c.oneOff()
 		where := c.place()
 		return func(ctx context.Context) error {
 			if *id == "" {
 				*id = rand.Text()
 			}
 			request := httpapi.AcquireRequest{Key: key.value, Owner: *owner, RequestID: *id,
-				TTLMillis: ttl.Milliseconds(), WaitMillis: wait.Milliseconds()}
+				TTLMillis: ttl.Milliseconds(), WaitMillis: wait.Milliseconds(), OneOff: *oneOff}
 			until := time.Now().Add(*wait)
 			return where.ask(ctx, *wait, func(ctx context.Context, client *httpapi.Client) error {
 				var grant httpapi.Grant
@@ -150,7 +156,7 @@ const persistInterval = 100 * time.Millisecond
 func persist(ctx context.Context, command, key string, attempt func() error) error {
 	var before *tenure.UnavailableError // an attempt that may have been carried out
 	for {
-		err := attempt()
+		err := explainTTL(attempt())
 		var now *tenure.UnavailableError
 		switch {
 		case !errors.As(err, &now):
@@ -175,6 +181,28 @@ func persist(ctx context.Context, command, key string, attempt func() error) err
 	}
 }
 
+// explainTTL restates a node's refusal of ttl_ms in terms of --ttl.
+func explainTTL(err error) error {
+	var refused *tenure.InvalidError
+	if !errors.As(err, &refused) || refused.Field != "ttl_ms" {
+		return err
+	}
+	var asked, least, most int64
+	if _, unknown := fmt.Sscanf(refused.Value+" "+refused.Bound, "%d from %d to %d", &asked, &least, &most); unknown != nil {
+		return err
+	}
+	return &rewordedError{err, fmt.Sprintf("--ttl %s: must be at most %s, the cluster's largest TTL: raise that with 'tenure cluster --largest-ttl'", millis(asked), millis(most))}
+}
+
+// A rewordedError replaces the text of an error, but not its JSON form or exit code.
+type rewordedError struct {
+	err  error
+	text string
+}
+
+func (e *rewordedError) Error() string { return e.text }
+func (e *rewordedError) Unwrap() error { return e.err }
+
 // An unfinishedError is an acquire that may have been carried out, and can be
 // found out about under its request id.
 type unfinishedError struct {
@@ -197,19 +225,8 @@ func (e *unfinishedError) Unwrap() error { return e.err }
 
 // hint says how to find out.
 func (e *unfinishedError) hint() string {
-	return fmt.Sprintf("call again with --request-id %[1]s, which is safe, or give it back: tenure release %[2]s --owner %[3]s --request-id %[1]s",
-		e.request.RequestID, quoteArg(e.request.Key), quoteArg(e.request.Owner))
-}
-
-// quoteArg returns text as a shell takes it for one argument.
-func quoteArg(text string) string {
-	plain := func(r rune) bool {
-		return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune("-_./:=@,+", r)
-	}
-	if text != "" && strings.TrimFunc(text, plain) == "" {
-		return text
-	}
-	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
+	return fmt.Sprintf("retry with --request-id %[1]s, which is safe, or release the key: tenure release --owner %[2]s --request-id %[1]s -- %[3]s",
+		input.ShellQuote(e.request.RequestID), input.ShellQuote(e.request.Owner), input.ShellQuote(e.request.Key))
 }
 
 var renewVerb = verb{
@@ -229,7 +246,7 @@ whose TTL has passed can be renewed as long as nobody took the key over.
 		return asking(c.place(), func(client *httpapi.Client, ctx context.Context) (results []httpapi.Result, err error) {
 			err = persist(ctx, "renew", key.value, func() error {
 				results, err = client.Renew(ctx, httpapi.RenewRequest{Owner: *owner, TTLMillis: ttl.Milliseconds(),
-					Tenures: []httpapi.Tenure{{Key: key.value, Epoch: *epoch}}})
+					Tenures: []httpapi.Tenure{{Key: key.value, Epoch: httpapi.Epoch(*epoch)}}})
 				if err != nil {
 					return err
 				}
@@ -279,7 +296,7 @@ its way, through a node that stood still, may begin one, for one TTL.
 		})
 		return asking(where, func(client *httpapi.Client, ctx context.Context) ([]httpapi.Result, error) {
 			return client.Release(ctx, httpapi.ReleaseRequest{Owner: *owner, Forget: *forget,
-				Tenures: []httpapi.Ending{{Key: key.value, Epoch: *epoch, RequestID: *id}}})
+				Tenures: []httpapi.Ending{{Key: key.value, Epoch: httpapi.Epoch(*epoch), RequestID: *id}}})
 		}, c.only)
 	},
 }
@@ -302,7 +319,7 @@ was carried out only if the key's forgotten epoch, which 'tenure get' shows
 	prepare: func(c *call) action {
 		key, owner, epoch := c.key(), c.owner(), c.epoch(true)
 		return asking(c.place(), func(client *httpapi.Client, ctx context.Context) (httpapi.Grant, error) {
-			return client.Forget(ctx, httpapi.ForgetRequest{Key: key.value, Owner: *owner, Epoch: *epoch})
+			return client.Forget(ctx, httpapi.ForgetRequest{Key: key.value, Owner: *owner, Epoch: httpapi.Epoch(*epoch)})
 		}, c.grant)
 	},
 }
@@ -328,51 +345,4 @@ A key that was never acquired is free at the epoch that it starts above.
 			return []httpapi.Lease{lease}, err
 		}, c.leases)
 	},
-}
-
-var listVerb = verb{
-	name:    "list",
-	summary: "list keys and who has them",
-	help: `
-One node answers from its own state, which may lag behind by a moment: 'tenure
-get' asks the cluster. Keys come in the order of their bytes. STATE is as in
-'tenure help get'.
-
-  tenure list --prefix tenant- --owner replica-7/1
-`,
-	prepare: prepareList,
-}
-
-// mostListed bounds --limit. It is no limit of the cluster: without the flag
-// all is listed.
-const mostListed = 1 << 30
-
-func prepareList(c *call) action {
-	prefix := c.text(flagRow{name: "prefix", value: "P", usage: "only keys that start with this"}, nil)
-	owner := c.text(flagRow{name: "owner", value: "O", usage: "only tenures of this owner"}, tenure.ValidateOwner)
-	limit := c.count("limit", "at most so many (default all)", 0, 1, mostListed)
-	return asking(c.place(), func(client *httpapi.Client, ctx context.Context) ([]httpapi.Lease, error) {
-		return listAll(ctx, client, tenure.Listing{Prefix: *prefix, Owner: *owner}, *limit)
-	}, c.leases)
-}
-
-// listAll takes page after page, until there is none or limit is reached. A
-// limit of 0 is none.
-func listAll(ctx context.Context, client *httpapi.Client, what tenure.Listing, limit int) ([]httpapi.Lease, error) {
-	var leases []httpapi.Lease
-	for {
-		what.Limit = tenure.MaxListing
-		if limit > 0 {
-			what.Limit = min(what.Limit, limit-len(leases))
-		}
-		page, err := client.List(ctx, what)
-		if err != nil {
-			return nil, err
-		}
-		leases = append(leases, page.Leases...)
-		what.Cursor = page.Cursor
-		if what.Cursor == "" || len(leases) == limit {
-			return leases, nil
-		}
-	}
 }

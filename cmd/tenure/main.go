@@ -16,6 +16,8 @@ import (
 
 	"example.com/tenure"
 	"example.com/tenure/cmd/tenure/internal/supervise"
+	"example.com/tenure/internal/httpapi"
+	"example.com/tenure/internal/input"
 	"example.com/tenure/node"
 )
 
@@ -332,6 +334,9 @@ func hint(err error) string {
 	if errors.As(err, &adviser) {
 		return adviser.hint()
 	}
+	if errors.Is(err, httpapi.ErrTLSRequired) {
+		return "the node requires TLS: set --tls-ca with either --tls-cert and --tls-key, or --token"
+	}
 	var unavailable *tenure.UnavailableError
 	if errors.As(err, &unavailable) && !unavailable.MaybeApplied {
 		return "is --addr (or TENURE_ADDR) right, and are most of the nodes up? 'tenure status' asks one of them"
@@ -345,9 +350,9 @@ func tell(w io.Writer, verb string, err error) {
 	if verb != "" {
 		name += " " + verb
 	}
-	fmt.Fprintf(w, "%s: %s\n", name, visible(err.Error()))
+	fmt.Fprintf(w, "%s: %s\n", name, input.EscapeLines(err.Error()))
 	if h := hint(err); h != "" {
-		fmt.Fprintf(w, "%s: %s\n", name, visible(h))
+		fmt.Fprintf(w, "%s: %s\n", name, input.EscapeLines(h))
 	}
 }
 
@@ -370,7 +375,7 @@ type build struct {
 
 func prepareVersion(c *call) action {
 	return func(context.Context) error {
-		b := build{Version: node.Version, Revision: revision(), Go: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH}
+		b := build{Version: node.BuildVersion(), Revision: revision(), Go: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH}
 		return c.did(b, "tenure %s %s %s %s", b.Version, cmp.Or(b.Revision, "-"), b.Go, b.Platform)
 	}
 }

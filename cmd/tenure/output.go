@@ -22,12 +22,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"strconv"
 	"strings"
-	"text/tabwriter"
+	"unicode/utf8"
 
 	"example.com/tenure"
 	"example.com/tenure/internal/httpapi"
+	"example.com/tenure/internal/input"
 )
 
 // Formats of the output.
@@ -70,21 +70,35 @@ type table struct {
 	rows    [][]string
 }
 
-// print prints the table.
-func (o *output) table(t table) error {
-	var text bytes.Buffer
-	w := tabwriter.NewWriter(&text, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, strings.Join(t.heading, "\t"))
-	for _, row := range t.rows {
+// table prints a table.
+func (o *output) table(t table) error { return o.text(new(columns).format(t)) }
+
+// columns aligns a table that is printed in parts. A column widens when a later part
+// has a longer cell.
+type columns struct{ widths []int }
+
+// format returns the next rows, the first time with the heading.
+func (c *columns) format(t table) string {
+	rows := t.rows
+	if c.widths == nil {
+		rows = append([][]string{t.heading}, rows...)
+		c.widths = make([]int, len(t.heading))
+	}
+	for _, row := range rows {
 		for i, cell := range row {
-			row[i] = cmp.Or(cell, "-")
+			row[i] = cmp.Or(input.Escape(cell), "-")
+			c.widths[i] = max(c.widths[i], utf8.RuneCountInString(row[i]))
 		}
-		fmt.Fprintln(w, strings.Join(row, "\t"))
 	}
-	if err := w.Flush(); err != nil {
-		return err
+	var text strings.Builder
+	for _, row := range rows {
+		last := len(row) - 1
+		for i, cell := range row[:last] {
+			fmt.Fprintf(&text, "%-*s  ", c.widths[i], cell)
+		}
+		text.WriteString(row[last] + "\n")
 	}
-	return o.text(text.String())
+	return text.String()
 }
 
 // show prints a table or, as JSON, the objects that it is of.
@@ -118,22 +132,8 @@ func (o *output) fail(err error) error {
 // note tells the user how things go.
 func (o *output) note(format string, args ...any) {
 	if !o.json() {
-		fmt.Fprintf(o.stderr, "tenure %s: %s\n", o.verb, visible(fmt.Sprintf(format, args...)))
+		fmt.Fprintf(o.stderr, "tenure %s: %s\n", o.verb, input.EscapeLines(fmt.Sprintf(format, args...)))
 	}
-}
-
-// visible escapes what a terminal would not show but obey: text may come from
-// elsewhere.
-func visible(text string) string {
-	var b strings.Builder
-	for _, r := range text {
-		if strconv.IsPrint(r) || r == '\n' {
-			b.WriteRune(r)
-		} else {
-			b.WriteString(strings.Trim(strconv.QuoteRune(r), "'"))
-		}
-	}
-	return b.String()
 }
 
 // codeFailed is what a failure that is none of the API's refusals is called.

@@ -79,6 +79,7 @@ type run struct {
 	margin time.Duration
 	wait   time.Duration
 	forget bool
+	oneOff bool
 	path   string // of the command
 	argv   []string
 }
@@ -89,6 +90,7 @@ func prepareRun(c *call) action {
 		func(time.Duration) error { return nil })
 	wait := c.wait()
 	forget := c.toggle("forget", "if the command ends with 0, forget the copies of this and all earlier epochs, too")
+	oneOff := c.oneOff()
 	offset := c.count("exit-offset", "add this to the exit codes 1 to 5 that are not the command's own (default 0)", 0, 0, mostOffset)
 	var argv []string
 	c.tail, c.tailName = &argv, "CMD [argument...]"
@@ -107,7 +109,7 @@ func prepareRun(c *call) action {
 		if err != nil {
 			return notFound(err)
 		}
-		r := run{call: c, where: where, key: key.value, ttl: *ttl, margin: *margin, wait: *wait, forget: *forget, path: path, argv: argv}
+		r := run{call: c, where: where, key: key.value, ttl: *ttl, margin: *margin, wait: *wait, forget: *forget, oneOff: *oneOff, path: path, argv: argv}
 		if err := r.do(ctx); err != nil {
 			return &offsetError{err, *offset}
 		}

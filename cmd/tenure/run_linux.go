@@ -122,7 +122,11 @@ func (r *run) acquire(ctx context.Context, h *holder.Holder, queued *queuedStore
 		case <-ctx.Done():
 		}
 	}()
-	lease, err := take(ctx, r.key)
+	var options []holder.Option
+	if r.oneOff {
+		options = append(options, holder.OneOff)
+	}
+	lease, err := take(ctx, r.key, options...)
 	cancel()
 	<-caught
 	if interrupted != nil {

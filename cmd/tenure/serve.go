@@ -1,11 +1,13 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net"
 	"os"
 	"os/signal"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -15,6 +17,7 @@ import (
 
 	"example.com/tenure"
 	"example.com/tenure/auth"
+	"example.com/tenure/internal/input"
 	"example.com/tenure/internal/logqueue"
 	"example.com/tenure/node"
 )
@@ -50,15 +53,13 @@ const beyondLoopback = "insecure-listen-beyond-loopback"
 
 func prepareServe(c *call) action {
 	cfg := &node.Config{}
+	c.variable = c.serveVariable
 	id := c.text(flagRow{name: "id", value: "ID", required: true, usage: "the node's name, unique in the cluster"}, nil)
 	data := c.text(flagRow{name: "data", value: "DIR", required: true, usage: "the folder of this node's data, made if it does not exist"}, nil)
 	listen := c.text(flagRow{name: "listen", value: "HOST:PORT", required: true, usage: "the node's one port"}, nil)
 	advertise := c.text(flagRow{name: "advertise", value: "HOST:PORT", usage: "where others reach the node (default as --listen, or as in --peers)"}, nil)
-	peers := c.text(flagRow{name: "peers", value: "ID=HOST:PORT,...", usage: "the nodes that bootstrap the cluster; the same list for all nodes, also later ones"}, func(text string) (err error) {
-		cfg.Peers, err = parsePeers(text)
-		return err
-	})
-	join := c.text(flagRow{name: "join", value: "HOST:PORT", usage: "any member of the cluster to join"}, nil)
+	peers := c.list(flagRow{name: "peers", value: "ID=HOST:PORT,...", usage: "the initial members, identical on every node"})
+	join := c.list(flagRow{name: "join", value: "HOST:PORT,...", usage: "members of an existing cluster to join"})
 	nonvoter := c.toggle("nonvoter", "join without a vote")
 	largest := c.duration("largest-ttl", "the longest TTL that the cluster grants; counts at the bootstrap, and 'tenure cluster' raises it", tenure.DefaultLargestTTL, func(ttl time.Duration) error {
 		return tenure.ValidateTTL(ttl, tenure.MaxTTL)
@@ -73,11 +74,21 @@ func prepareServe(c *call) action {
 	proxied := c.toggle("proxied", "the nodes' addresses are those of proxies that may refuse while a node works: wait for the election timeout even then")
 	insecure := c.toggle(beyondLoopback, "listen in plain text where other machines can connect: whoever can, can do everything")
 	verbose := c.toggle("verbose", "log debugging details, too")
+	c.duration("disk-timeout", "deprecated; has no effect", -1, func(time.Duration) error { return nil })
+	c.afterwards(func() error {
+		badScheme := cmp.Or(c.checkScheme("--listen", *listen, secure), c.checkScheme("--advertise", *advertise, secure),
+			c.checkScheme("--peers", peers.String(), secure), c.checkScheme("--join", join.String(), secure))
+		*id, *listen, *advertise = strings.TrimSpace(*id), input.TrimAddr(*listen), input.TrimAddr(*advertise)
+		listed, badPeer := parsePeers(*peers)
+		members, badMember := input.Addrs("join", *join)
+		cfg.Peers, cfg.Join = listed, strings.Join(members, ",")
+		return cmp.Or(c.refuse("--peers", badPeer), c.refuse("--join", badMember), badScheme)
+	})
 	c.afterwards(func() error {
 		switch {
-		case *peers == "" && *join == "":
+		case len(*peers) == 0 && len(*join) == 0:
 			return c.usage("--peers ID=HOST:PORT,... or --join HOST:PORT is missing")
-		case *peers != "" && *join != "":
+		case len(*peers) > 0 && len(*join) > 0:
 			return c.usage("--peers and --join exclude each other: a node either bootstraps a cluster or joins one")
 		case !*insecure && secure.Credentials == nil:
 			return c.refuse("--listen", checkLoopback(*listen, "a loopback address, since without --tls-cert, --tls-key and --tls-ca nodes talk in plain text; or say --"+beyondLoopback))
@@ -86,12 +97,15 @@ func prepareServe(c *call) action {
 	})
 	return func(ctx context.Context) error {
 		cfg.ID, cfg.Dir, cfg.Listen, cfg.Advertise = *id, *data, *listen, *advertise
-		cfg.Join, cfg.Nonvoter, cfg.LargestTTL = *join, *nonvoter, *largest
+		cfg.Nonvoter, cfg.LargestTTL = *nonvoter, *largest
 		cfg.ElectionTimeout, cfg.Proxied = *election, *proxied
 		cfg.TLS = orNil(secure)
 		log := logqueue.New(c.logger(hclog.Info, *verbose)) // a full pipe must not keep it from stopping
 		defer log.Flush(time.Second)
 		cfg.Logger = log
+		if c.given("disk-timeout") {
+			log.Warn("--disk-timeout is deprecated and has no effect")
+		}
 		if files, ok := secure.Credentials.(*auth.FileSet); ok {
 			files.Warn = func(err error) { log.Warn("certificates", "error", err) }
 		}
@@ -133,17 +147,26 @@ func (c *call) logger(level hclog.Level, verbose bool) hclog.Logger {
 	return hclog.New(&hclog.LoggerOptions{Name: "tenure", Level: level, Output: c.stderr, JSONFormat: c.out.json()})
 }
 
-// parsePeers reads a list such as n1=10.0.0.1:7400,n2=10.0.0.2:7400.
-func parsePeers(text string) ([]node.Peer, error) {
+// parsePeers parses items such as n1=10.0.0.1:7400.
+func parsePeers(items []string) ([]node.Peer, error) {
 	var peers []node.Peer
-	for _, entry := range strings.Split(text, ",") {
-		id, addr, ok := strings.Cut(entry, "=")
-		if !ok {
-			return nil, invalid("peers", strconv.Quote(entry), "ID=HOST:PORT, and more after commas")
+	for _, item := range items {
+		id, addr, err := input.Peer("peers", item)
+		if err != nil {
+			return nil, err
 		}
-		peers = append(peers, node.Peer{ID: id, Addr: addr})
+		if peer := (node.Peer{ID: id, Addr: addr}); !slices.Contains(peers, peer) {
+			peers = append(peers, peer)
+		}
 	}
 	return peers, nil
+}
+
+// serveVariable returns the environment variable of a flag of serve. The prefix
+// avoids TENURE_PORT and TENURE_SERVICE_*, which Kubernetes sets.
+func (c *call) serveVariable(flag string) (name, value string) {
+	name = "TENURE_SERVE_" + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
+	return name, strings.TrimSpace(c.lookup(name))
 }
 
 // checkLoopback refuses an address that other machines can connect to, or may.

@@ -1,10 +1,14 @@
 package main
 
 import (
+	"crypto/tls"
+	"crypto/x509"
 	"fmt"
+	"strconv"
 	"strings"
 
 	"example.com/tenure/auth"
+	"example.com/tenure/internal/input"
 )
 
 // The flags of TLS, which nodes and clients share. Each can be left to a variable
@@ -21,7 +25,10 @@ const nodeNameVariable = "TENURE_TLS_NODE_NAME"
 // tls declares the flags of TLS. What it returns has no credentials where none
 // of them was given, and says what is wrong with a half set before anything is
 // done: it is never taken for plain text.
-func (c *call) tls() *auth.TLS {
+func (c *call) tls() *auth.TLS { return c.tlsOrToken(new(string)) }
+
+// tlsOrToken is tls for a client that needs only --tls-ca if it has a token.
+func (c *call) tlsOrToken(token *string) *auth.TLS {
 	out := &auth.TLS{}
 	var files [3]*string
 	for i, file := range tlsFiles {
@@ -48,6 +55,11 @@ func (c *call) tls() *auth.TLS {
 		if len(missing) == len(files) {
 			return nil
 		}
+		if *token != "" && *files[0] == "" && *files[1] == "" {
+			var err error
+			out.Credentials, err = readCA(*files[2])
+			return err
+		}
 		if len(missing) > 0 {
 			return c.usage("TLS takes all three files: %s missing", strings.Join(missing, " and "))
 		}
@@ -61,29 +73,68 @@ func (c *call) tls() *auth.TLS {
 	return out
 }
 
+// caOnly are credentials that verify nodes and present no certificate.
+type caOnly struct{ roots *x509.CertPool }
+
+func (c caOnly) Certificate() (*tls.Certificate, error) { return &tls.Certificate{}, nil }
+func (c caOnly) Roots() (*x509.CertPool, error)         { return c.roots, nil }
+
+func readCA(path string) (auth.Credentials, error) {
+	text, err := input.ReadFile(path)
+	if err != nil {
+		return nil, fmt.Errorf("--tls-ca: %w", err)
+	}
+	roots := x509.NewCertPool()
+	if !roots.AppendCertsFromPEM(text) {
+		return nil, fmt.Errorf("--tls-ca: %s contains no CA certificate in PEM format", path)
+	}
+	return caOnly{roots}, nil
+}
+
+// addAllowed adds the entries of one --allow flag.
+func addAllowed(to *auth.TLS, text string) error {
+	var entries []string
+	for part := range strings.SplitSeq(text, ",") {
+		items := input.Split(part)
+		if len(items) > 1 && strings.Count(part, "=") == 1 { // one name that contains spaces
+			items = []string{strings.TrimSpace(part)}
+		}
+		entries = append(entries, items...)
+	}
+	const form = "ROLE=NAME or ROLE:PREFIX=NAME"
+	if len(entries) == 0 {
+		return invalid("allow", strconv.Quote(text), form)
+	}
+	if to.Allow == nil {
+		to.Allow, to.AllowPrefixes = map[string]auth.Role{}, map[string][]auth.Rule{}
+	}
+	for _, entry := range entries {
+		granted, name, _ := strings.Cut(entry, "=")
+		if name == "" {
+			return invalid("allow", strconv.Quote(entry), form)
+		}
+		switch rule, err := auth.ParseRule(granted); {
+		case err != nil:
+			return err
+		case rule.Prefix == "":
+			to.Allow[name] = max(to.Allow[name], rule.Role)
+		default:
+			to.AllowPrefixes[name] = append(to.AllowPrefixes[name], rule)
+		}
+	}
+	return nil
+}
+
 // serverTLS declares what a node takes beside.
 func (c *call) serverTLS() *auth.TLS {
 	out := c.tls()
-	allow := c.text(flagRow{name: "allow", value: "ROLE=NAME,...", usage: "who may read, lease or admin, by the names of certificates"}, func(text string) error {
-		out.Allow = make(map[string]auth.Role)
-		for _, entry := range strings.Split(text, ",") {
-			role, name, ok := strings.Cut(entry, "=")
-			if !ok || name == "" {
-				return invalid("allow", fmt.Sprintf("%q", entry), "ROLE=NAME, and more after commas")
-			}
-			parsed, err := auth.ParseRole(role)
-			if err != nil {
-				return err
-			}
-			out.Allow[name] = max(out.Allow[name], parsed)
-		}
-		return nil
-	})
+	c.add(flagRow{name: "allow", value: "ROLE[:PREFIX]=NAME,...", usage: "grant read, lease or admin to a certificate name, optionally for a key prefix; repeatable"},
+		func(text string) error { return addAllowed(out, text) })
 	tokens := c.text(flagRow{name: "tokens", value: "FILE", usage: "tokens for HTTP requests, as 'tenure cert token' writes them"}, nil)
 	migrate := c.toggle("tls-migrate", "take and dial plain text, too: for the first of two rolling restarts only")
 	c.afterwards(func() (err error) {
 		if out.Credentials == nil {
-			if *allow != "" || *tokens != "" || *migrate {
+			if c.given("allow") || *tokens != "" || *migrate {
 				return c.usage("--allow, --tokens and --tls-migrate go with --tls-cert, --tls-key and --tls-ca")
 			}
 			return nil

@@ -59,7 +59,7 @@ func TestBadInput(t *testing.T) {
 		{"POST /v1/renew", `{"owner":"r","ttl_ms":99,"tenures":[{"key":"k","epoch":1}]}`, 400, `invalid ttl_ms 99: must be from 100 to 3600000`},
 		{"POST /v1/forget", `{"owner":"r","key":"k","epoch":0}`, 400, `k: invalid epoch 0: must be from 1 to 9007199254740991`},
 		{"POST /v1/forget", `{"owner":"r","key":"k","epoch":9007199254740992}`, 400, `k: invalid epoch 9007199254740992: must be from 1 to 9007199254740991`},
-		{"POST /v1/forget", `{"owner":"r","key":"k","epoch":"1"}`, 400, `invalid epoch given as string: must be a whole number, without fraction or exponent, that fits 64 bits`},
+		{"POST /v1/forget", `{"owner":"r","key":"k","epoch":"one"}`, 400, `invalid epoch given as string: must be a whole number, without fraction or exponent, that fits 64 bits`},
 		{"POST /v1/forget", `{"owner":"r","key":"k","epoch":-1}`, 400, `invalid epoch -1: must be a whole number, without fraction or exponent, that fits 64 bits`},
 		{"POST /v1/forget", `{"owner":"r","key":"k","epoch":null}`, 400, `k: invalid epoch 0: must be from 1 to 9007199254740991`},
 
@@ -77,9 +77,9 @@ func TestBadInput(t *testing.T) {
 		{"POST /v1/release", `{"owner":"r","tenures":[{"key":"k","epoch":1,"successor":{"owner":"s","owner":"t"}}]}`, 400,
 			`invalid tenures[0] with the duplicate field "successor.owner": must be an object of key, epoch, request_id, successor`},
 		{"POST /v1/renew", `{"owner":"r","ttl_ms":1000,"tenures":[{"key":"k","epoch":1},{"key":5}]}`, 400, `invalid tenures[1].key given as number: must be a string`},
-		{"POST /v1/renew", `{"owner":"r","ttl_ms":1000,"tenures":{"key":"k"}}`, 400, `invalid tenures {"key":"k"}: must be an array of at most 10000 items`},
+		{"POST /v1/renew", `{"owner":"r","ttl_ms":1000,"tenures":{"key":"k"}}`, 400, `invalid tenures {"key":"k"}: must be an array of at most 100000 items`},
 		{"POST /v1/renew", `{"owner":"r","ttl_ms":1000,"tenures":[[]]}`, 400, `invalid tenures[0] given as array: must be an object of key, epoch`},
-		{"POST /v1/renew", `{"owner":"r","ttl_ms":1000,"tenures":[` + strings.Repeat("{},", MaxItems) + `{}]}`, 400, `invalid tenures with more items: must be an array of at most 10000 items`},
+		{"POST /v1/renew", `{"owner":"r","ttl_ms":1000,"tenures":[` + strings.Repeat("{},", MaxItems) + `{}]}`, 400, `invalid tenures with more items: must be an array of at most 100000 items`},
 		{"POST /v1/renew", `{"owner":"r","ttl_ms":1000}`, 400, `invalid tenures left out: must be an array of tenures, which may be empty`},
 		{"POST /v1/release", `{"owner":"r"}`, 400, `invalid tenures left out: must be an array of tenures, which may be empty`},
 		{"POST /v1/release", `{"owner":"r","tenures":[],"forget":"yes"}`, 400, `invalid forget given as string: must be true or false`},
@@ -245,7 +245,7 @@ func TestRequestsSurviveTheWire(t *testing.T) {
 		return AcquireKey{Key: rapid.String().Draw(t, "key"), RequestID: rapid.String().Draw(t, "id")}
 	}))
 	endings := rapid.SliceOf(rapid.Custom(func(t *rapid.T) Ending {
-		return Ending{Key: rapid.String().Draw(t, "key"), Epoch: rapid.Uint64().Draw(t, "epoch"), RequestID: rapid.String().Draw(t, "id"),
+		return Ending{Key: rapid.String().Draw(t, "key"), Epoch: Epoch(rapid.Uint64().Draw(t, "epoch")), RequestID: rapid.String().Draw(t, "id"),
 			Successor: rapid.Ptr(rapid.Custom(func(t *rapid.T) Successor {
 				return Successor{Owner: rapid.String().Draw(t, "successor"), TTLMillis: rapid.Int64().Draw(t, "ttl")}
 			}), true).Draw(t, "next")}
@@ -312,7 +312,7 @@ func FuzzDecodeBody(f *testing.F) {
 func BenchmarkDecodeBody(b *testing.B) {
 	req := RenewRequest{Owner: "r1/ab12", TTLMillis: 10000}
 	for i := range 10000 {
-		req.Tenures = append(req.Tenures, Tenure{Key: "tenants/" + strings.Repeat("x", 8), Epoch: uint64(i + 1)})
+		req.Tenures = append(req.Tenures, Tenure{Key: "tenants/" + strings.Repeat("x", 8), Epoch: Epoch(i + 1)})
 	}
 	body, err := json.Marshal(req)
 	if err != nil {

@@ -18,6 +18,7 @@ import (
 	strict "sigs.k8s.io/json"
 
 	"example.com/tenure"
+	"example.com/tenure/internal/input"
 )
 
 // read reads the body into one of the request types. There are no query
@@ -48,7 +49,7 @@ func read(r *request, into any) error {
 	if len(body) > largeBody {
 		defer enterCoding()()
 	}
-	return decodeBody(body, into)
+	return decodeBody(input.TrimBOM(body), into)
 }
 
 // spending reads a body, and spends memory as it comes.
@@ -113,7 +114,7 @@ func decodeObject(raw []byte, into any) error {
 }
 
 // MaxItems is how many items a request may have.
-const MaxItems = 10_000
+const MaxItems = 100_000
 
 // Items are the items of a request. Reading them stops at MaxItems, before
 // anything is made of the rest: three bytes of a body can be an item.

@@ -14,12 +14,12 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"example.com/tenure"
 	"example.com/tenure/auth"
+	"example.com/tenure/internal/input"
 	"example.com/tenure/internal/outcome"
 	"example.com/tenure/internal/wire"
 )
@@ -28,7 +28,8 @@ import (
 // beginning with the one that answered last, and goes on to the next one when a
 // node surely did nothing: it can't be reached, or says so. A request that may
 // have been carried out is not sent again, unless it only reads; the caller
-// decides.
+// decides. With several addresses, or a name that has several, it probes /readyz
+// to skip nodes that are frozen or have no leader.
 //
 // It keeps to the cluster that it spoke to first, as a [wire.Pin] does.
 //
@@ -36,12 +37,10 @@ import (
 // are those of package tenure: what a node refused is the error that it stands
 // for, and everything else is an [*tenure.UnavailableError].
 type Client struct {
-	addrs []string
-	http  *http.Client
-	pin   wire.Pin
-
-	mu   sync.Mutex
-	next int // the address that answered last
+	targets targets
+	http    *http.Client
+	pin     wire.Pin
+	token   string
 }
 
 // NewClient returns a client of the nodes at addrs, each HOST:PORT. No
@@ -63,7 +62,10 @@ func NewClient(addrs ...string) (*Client, error) {
 		IdleConnTimeout:     time.Minute,
 	}
 	asItIs := func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
-	return &Client{addrs: slices.Clone(addrs), http: &http.Client{Transport: transport, CheckRedirect: asItIs}}, nil
+	return &Client{
+		targets: targets{addrs: slices.Clone(addrs), lookup: net.DefaultResolver.LookupHost},
+		http:    &http.Client{Transport: transport, CheckRedirect: asItIs},
+	}, nil
 }
 
 // dialTimeout bounds one attempt to connect, so that an address which swallows
@@ -73,9 +75,7 @@ const dialTimeout = 2 * time.Second
 const boundAddr = "HOST:PORT with a port from 1 to 65535"
 
 func validateAddr(addr string) error {
-	host, port, err := net.SplitHostPort(addr)
-	n, notNumber := strconv.ParseUint(port, 10, 16)
-	if err != nil || notNumber != nil || n == 0 || strings.ContainsAny(host, "/?#@ ") {
+	if parsed, err := input.Addr("addr", addr); err != nil || parsed != addr {
 		return &tenure.InvalidError{Field: "addr", Value: strconv.Quote(addr), Bound: boundAddr}
 	}
 	return nil
@@ -91,34 +91,19 @@ func (c *Client) Secure(t *auth.TLS) {
 	}
 }
 
+// SetToken sends a bearer token with every request. Call it before the first
+// request, and only together with Secure.
+func (c *Client) SetToken(token string) { c.token = token }
+
 // Close ends idle connections. Calls that are under way go on.
 func (c *Client) Close() { c.http.CloseIdleConnections() }
-
-// order returns the addresses in the order to try them.
-func (c *Client) order() []int {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	order := make([]int, len(c.addrs))
-	for i := range order {
-		order[i] = (c.next + i) % len(c.addrs)
-	}
-	return order
-}
-
-func (c *Client) prefer(addr int) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.next = addr
-}
 
 // PreferLeader has the next call begin with the leader, if the first node that answers
 // knows it under one of the client's addresses. Followers answer the same, but may have
 // to wait for a heartbeat.
 func (c *Client) PreferLeader(ctx context.Context) {
 	if status, err := c.Status(ctx); err == nil {
-		if i := slices.Index(c.addrs, status.LeaderAddr); i >= 0 {
-			c.prefer(i)
-		}
+		c.targets.prefer(target{status.LeaderAddr, status.LeaderAddr}, time.Time{})
 	}
 }
 
@@ -140,6 +125,10 @@ type call struct {
 	key    string // that it is about, for errors; "" if it is not about one
 	body   any    // nil for none
 	header http.Header
+
+	local      bool // a node that is not ready can serve it too
+	idempotent bool // changes state, but the caller can repeat it safely
+	download   bool // cannot move to another node once the response has started
 }
 
 // do makes the call and decodes the answer, unless it is nil.
@@ -153,39 +142,9 @@ func (c *Client) do(ctx context.Context, call call, answer any) error {
 		return nil
 	}
 	if err := json.NewDecoder(response.Body).Decode(answer); err != nil {
-		return interrupted(ctx, call.key, call.changes(), "the answer can't be read", err)
+		return interrupted(ctx, call.key, call.changes(), "cannot read the response", err)
 	}
 	return nil
-}
-
-// open makes the call at one address after the other and returns the first
-// answer that is a success.
-func (c *Client) open(ctx context.Context, call call) (*http.Response, error) {
-	var body []byte
-	if call.body != nil {
-		var err error
-		if body, err = json.Marshal(call.body); err != nil {
-			return nil, &tenure.InvalidError{Key: call.key, Field: "body", Value: err.Error(), Bound: "possible to write as JSON"}
-		}
-	}
-	var failed error
-	for _, addr := range c.order() {
-		response, err := c.attempt(ctx, call, c.addrs[addr], body)
-		if err == nil {
-			c.prefer(addr)
-			return response, nil
-		}
-		var unavailable *tenure.UnavailableError
-		if !errors.As(err, &unavailable) || ctx.Err() != nil {
-			return nil, err
-		}
-		if unavailable.MaybeApplied {
-			c.prefer((addr + 1) % len(c.addrs)) // for a caller that repeats it
-			return nil, err
-		}
-		failed = further(failed, unavailable)
-	}
-	return nil, failed
 }
 
 // further adds what one more address said to what the ones before it did.
@@ -196,13 +155,14 @@ func further(before error, err *tenure.UnavailableError) error {
 	return &tenure.UnavailableError{Key: err.Key, Reason: outcome.Reason(before) + "; " + err.Reason, Err: err.Err}
 }
 
-// attempt makes the call at one address.
-func (c *Client) attempt(ctx context.Context, call call, addr string, body []byte) (*http.Response, error) {
-	var sent atomic.Bool
-	trace := &httptrace.ClientTrace{WroteHeaders: func() { sent.Store(true) }}
-	request, err := http.NewRequestWithContext(httptrace.WithClientTrace(ctx, trace), call.method, "http://"+addr+call.path, bytes.NewReader(body))
+func (c *Client) newRequest(ctx context.Context, call call, t target, body []byte) (*http.Request, error) {
+	request, err := http.NewRequestWithContext(ctx, call.method, "http://"+t.dial+call.path, bytes.NewReader(body))
 	if err != nil {
-		return nil, &tenure.InvalidError{Key: call.key, Field: "addr", Value: addr, Bound: boundAddr}
+		return nil, &tenure.InvalidError{Key: call.key, Field: "addr", Value: t.addr, Bound: boundAddr}
+	}
+	request.Host = t.addr
+	if c.token != "" {
+		request.Header.Set("Authorization", "Bearer "+c.token)
 	}
 	for name, values := range call.header {
 		request.Header[name] = values
@@ -214,9 +174,21 @@ func (c *Client) attempt(ctx context.Context, call call, addr string, body []byt
 	if body != nil {
 		request.Header.Set("Content-Type", "application/json")
 	}
+	return request, nil
+}
+
+// attempt makes the call at one node.
+func (c *Client) attempt(ctx context.Context, call call, t target, body []byte) (*http.Response, error) {
+	var sent atomic.Bool
+	trace := &httptrace.ClientTrace{WroteHeaders: func() { sent.Store(true) }}
+	request, err := c.newRequest(httptrace.WithClientTrace(ctx, trace), call, t, body)
+	if err != nil {
+		return nil, err
+	}
+	addr := t.String()
 	response, err := c.http.Do(request)
 	if err != nil {
-		return nil, interrupted(ctx, call.key, call.changes() && sent.Load(), "asking "+addr, plain(err))
+		return nil, interrupted(ctx, call.key, call.changes() && sent.Load(), "request to "+addr, plain(err))
 	}
 	if clusters := strings.Split(response.Header.Get(ClusterHeader), " "); clusters[0] != "" && response.StatusCode == http.StatusOK {
 		if refused := c.pin.Meet(addr, wire.Hello{NodeID: "at " + addr, ClusterID: clusters[0], Predecessors: clusters[1:]}); refused != nil {
@@ -241,6 +213,10 @@ func plain(err error) error {
 	return err
 }
 
+// ErrTLSRequired is the cause of a failed plain-text request to a node with TLS. Its
+// text is the node's response.
+var ErrTLSRequired = errors.New("this port takes TLS only")
+
 // maxRefusal bounds what is read of a refusal.
 const maxRefusal = 1 << 20
 
@@ -251,9 +227,12 @@ func (call call) refused(addr string, response *http.Response) error {
 	if err == nil {
 		err = json.Unmarshal(text, &refusal)
 	}
+	if response.StatusCode == http.StatusBadRequest && string(bytes.TrimSpace(text)) == ErrTLSRequired.Error() {
+		return &tenure.UnavailableError{Key: call.key, Reason: "request to " + addr, Err: ErrTLSRequired}
+	}
 	if err != nil || refusal.Code == "" {
 		return &tenure.UnavailableError{Key: call.key, MaybeApplied: call.changes(),
-			Reason: fmt.Sprintf("%s answered %s (%.100q), which is no answer of a node", addr, response.Status, bytes.TrimSpace(text))}
+			Reason: fmt.Sprintf("%s responded %s (%.100q), which is not a Tenure API response", addr, response.Status, bytes.TrimSpace(text))}
 	}
 	return refusal.Err()
 }
@@ -297,7 +276,7 @@ func (c *Client) List(ctx context.Context, l tenure.Listing) (Leases, error) {
 
 // Status returns what a node knows of itself and the cluster.
 func (c *Client) Status(ctx context.Context) (Status, error) {
-	return fetch[Status](ctx, c, call{method: http.MethodGet, path: "/v1/status"})
+	return fetch[Status](ctx, c, call{method: http.MethodGet, path: "/v1/status", local: true})
 }
 
 // Members lists the cluster's nodes.
@@ -344,7 +323,7 @@ func (s Store) List(ctx context.Context, l tenure.Listing) (page tenure.Page, er
 func (s Store) Release(ctx context.Context, req tenure.ReleaseRequest) []tenure.Result {
 	ask := ReleaseRequest{Owner: req.Owner}
 	for _, e := range req.Endings {
-		ask.Tenures = append(ask.Tenures, Ending{Key: e.Key, Epoch: e.Epoch})
+		ask.Tenures = append(ask.Tenures, Ending{Key: e.Key, Epoch: Epoch(e.Epoch)})
 	}
 	results := make([]tenure.Result, len(req.Endings))
 	answers, err := s.Client.Release(ctx, ask)

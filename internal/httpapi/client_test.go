@@ -114,7 +114,10 @@ type recorder struct {
 	asked  int
 }
 
-func (r *recorder) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
+func (r *recorder) ServeHTTP(w http.ResponseWriter, req *http.Request) {
+	if req.URL.Path == "/readyz" {
+		return
+	}
 	r.asked++
 	r.answer(w)
 }
@@ -214,7 +217,7 @@ func TestClientReachesNobody(t *testing.T) {
 		n := &network{}
 		n.serve(t, "n2:1", refusing(&tenure.UnavailableError{Reason: "no leader"}))
 		_, err := n.client(t, "n1:1", "n2:1", "n3:1").Renew(t.Context(), RenewRequest{})
-		const want = "unavailable (not applied): asking n1:1: connection refused; no leader; asking n3:1: connection refused"
+		const want = "unavailable (not applied): no leader; request to n3:1: connection refused; request to n1:1: connection refused"
 		if err == nil || err.Error() != want || !errors.Is(err, errNobody) {
 			t.Errorf("%v", err)
 		}
@@ -288,6 +291,9 @@ type script struct {
 }
 
 func (s *script) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if r.URL.Path == "/readyz" {
+		return
+	}
 	s.mu.Lock()
 	s.resume = append(s.resume, r.Header.Get("Last-Event-ID"))
 	last := len(s.parts) == 0

@@ -50,6 +50,7 @@ func (s *server) configure(ctx context.Context, _ *request, body *ClusterRequest
 	}
 	return done{}, s.backend.Configure(ctx, tenure.ClusterChange{
 		Finalize: body.Finalize, LargestTTL: time.Duration(body.LargestTTLMillis) * time.Millisecond, StoresKnown: body.StoresKnown,
+		StopFloor: body.StopFloor,
 	})
 }
 
@@ -118,7 +119,7 @@ func (b *begun) Write(p []byte) (int, error) {
 // Backup writes a backup of the cluster to w, whose errors it returns as they are. What
 // it wrote until an error is no backup.
 func (c *Client) Backup(ctx context.Context, w io.Writer) error {
-	response, err := c.open(ctx, call{method: http.MethodGet, path: "/v1/backup"})
+	response, err := c.open(ctx, call{method: http.MethodGet, path: "/v1/backup", download: true})
 	if err != nil {
 		return err
 	}
@@ -133,7 +134,7 @@ type sent struct{ body io.Reader }
 func (s sent) Read(p []byte) (int, error) {
 	n, err := s.body.Read(p)
 	if err != nil && err != io.EOF {
-		err = &tenure.UnavailableError{Reason: "the backup broke off", Err: err}
+		err = &tenure.UnavailableError{Reason: "the backup download was interrupted", Err: err}
 	}
 	return n, err
 }

@@ -433,6 +433,8 @@ func (w *fakeWatcher) Close() {
 
 // A network is one in memory, so that servers and clients run in a bubble.
 type network struct {
+	hosts map[string][]string // DNS records
+
 	mu    sync.Mutex
 	nodes map[string]*listener
 	dials []string
@@ -523,6 +525,7 @@ func (n *network) client(t *testing.T, addrs ...string) *Client {
 		t.Fatal(err)
 	}
 	c.http.Transport.(*http.Transport).DialContext = n.dial
+	c.targets.lookup = func(_ context.Context, host string) ([]string, error) { return n.hosts[host], nil }
 	t.Cleanup(c.Close)
 	return c
 }

@@ -22,6 +22,7 @@ type AcquireRequest struct {
 	WaitMillis int64             `json:"wait_ms,omitempty"`
 	OneOff     bool              `json:"one_off,omitempty"` // as [tenure.Ask] has it
 	Keys       Items[AcquireKey] `json:"keys,omitempty"`    // instead of Key and RequestID
+	Unrecorded bool              `json:"unrecorded,omitempty"`
 }
 
 // An AcquireKey is one of many keys to acquire.
@@ -48,20 +49,20 @@ type ReleaseRequest struct {
 type ForgetRequest struct {
 	Key   string `json:"key"`
 	Owner string `json:"owner"`
-	Epoch uint64 `json:"epoch"`
+	Epoch Epoch  `json:"epoch"`
 }
 
 // A Tenure names a tenure of a known owner.
 type Tenure struct {
 	Key   string `json:"key"`
-	Epoch uint64 `json:"epoch"`
+	Epoch Epoch  `json:"epoch"`
 }
 
 // An Ending names a tenure to release by its epoch or, where the outcome of the
 // acquire never became known, by its request id.
 type Ending struct {
 	Key       string     `json:"key"`
-	Epoch     uint64     `json:"epoch,omitempty"`
+	Epoch     Epoch      `json:"epoch,omitempty"`
 	RequestID string     `json:"request_id,omitempty"`
 	Successor *Successor `json:"successor,omitempty"`
 }
@@ -93,14 +94,16 @@ func (s *server) acquire(r *request) (any, error) {
 	if err != nil {
 		return nil, about(body.Key, err)
 	}
+	part := PartItems
 	if spans.wait > 0 {
+		part = MaxItems // all keys must queue together
 		leave, err := s.enterLong()
 		if err != nil {
 			return nil, err
 		}
 		defer leave()
 	}
-	if err := r.spend(len(body.Keys) * itemMemory); err != nil {
+	if err := r.spendItems(len(body.Keys), part); err != nil {
 		return nil, err
 	}
 	asks, err := body.asks(spans)
@@ -109,17 +112,19 @@ func (s *server) acquire(r *request) (any, error) {
 	}
 	ctx, cancel := bounded(r, spans.wait)
 	defer cancel()
-	results := s.backend.Acquire(ctx, tenure.AcquireRequest{Owner: body.Owner, Asks: asks})
-	if body.Keys == nil {
-		return s.one(results)
+	acquire := func(asks []tenure.Ask) []tenure.Result {
+		return s.backend.Acquire(ctx, tenure.AcquireRequest{Owner: body.Owner, Asks: asks})
 	}
-	return s.many(results, len(asks))
+	if body.Keys == nil {
+		return s.one(acquire(asks))
+	}
+	return inParts(s, r, asks, part, acquire)
 }
 
 // asks returns the keys of either form.
 func (b *AcquireRequest) asks(spans spans) ([]tenure.Ask, error) {
 	if b.Keys == nil {
-		return []tenure.Ask{{Key: b.Key, RequestID: b.RequestID, TTL: spans.ttl, Wait: spans.wait, OneOff: b.OneOff}}, nil
+		return []tenure.Ask{{Key: b.Key, RequestID: b.RequestID, TTL: spans.ttl, Wait: spans.wait, OneOff: b.OneOff, Unrecorded: b.Unrecorded}}, nil
 	}
 	switch {
 	case b.Key != "":
@@ -129,7 +134,7 @@ func (b *AcquireRequest) asks(spans spans) ([]tenure.Ask, error) {
 	}
 	asks := make([]tenure.Ask, len(b.Keys))
 	for i, k := range b.Keys {
-		asks[i] = tenure.Ask{Key: k.Key, RequestID: k.RequestID, TTL: spans.ttl, Wait: spans.wait, OneOff: b.OneOff}
+		asks[i] = tenure.Ask{Key: k.Key, RequestID: k.RequestID, TTL: spans.ttl, Wait: spans.wait, OneOff: b.OneOff, Unrecorded: b.Unrecorded}
 	}
 	return asks, nil
 }
@@ -145,9 +150,11 @@ func (s *server) renew(ctx context.Context, r *request, body *RenewRequest) (any
 	}
 	renewals := make([]tenure.Renewal, len(body.Tenures))
 	for i, t := range body.Tenures {
-		renewals[i] = tenure.Renewal{Key: t.Key, Epoch: t.Epoch, TTL: spans.ttl}
+		renewals[i] = tenure.Renewal{Key: t.Key, Epoch: uint64(t.Epoch), TTL: spans.ttl}
 	}
-	return s.many(s.backend.Renew(ctx, tenure.RenewRequest{Owner: body.Owner, Renewals: renewals}), len(renewals))
+	return inParts(s, r, renewals, PartItems, func(renewals []tenure.Renewal) []tenure.Result {
+		return s.backend.Renew(ctx, tenure.RenewRequest{Owner: body.Owner, Renewals: renewals})
+	})
 }
 
 // release answers POST /v1/release.
@@ -163,7 +170,7 @@ func (s *server) release(ctx context.Context, r *request, body *ReleaseRequest) 
 		if body.Forget && t.RequestID != "" {
 			return nil, invalid(fmt.Sprintf("tenures[%d].request_id", i), shown([]byte(t.RequestID)), "left out where forget is true: it takes an epoch to forget")
 		}
-		endings[i] = tenure.Ending{Key: t.Key, Epoch: t.Epoch, RequestID: t.RequestID}
+		endings[i] = tenure.Ending{Key: t.Key, Epoch: uint64(t.Epoch), RequestID: t.RequestID}
 		if next := t.Successor; next != nil {
 			spans, err := s.spans(next.Owner, next.TTLMillis, 0)
 			if err != nil {
@@ -172,7 +179,9 @@ func (s *server) release(ctx context.Context, r *request, body *ReleaseRequest) 
 			endings[i].Successor = tenure.Successor{Owner: next.Owner, RequestID: next.RequestID, TTL: spans.ttl}
 		}
 	}
-	return s.many(s.backend.Release(ctx, tenure.ReleaseRequest{Owner: body.Owner, Endings: endings, Forget: body.Forget}), len(endings))
+	return inParts(s, r, endings, PartItems, func(endings []tenure.Ending) []tenure.Result {
+		return s.backend.Release(ctx, tenure.ReleaseRequest{Owner: body.Owner, Endings: endings, Forget: body.Forget})
+	})
 }
 
 // checkTenures refuses tenures that are left out, or too many for the node's memory.
@@ -180,7 +189,7 @@ func checkTenures[T any](r *request, tenures Items[T]) error {
 	if tenures == nil {
 		return invalid("tenures", "left out", "an array of tenures, which may be empty")
 	}
-	return r.spend(len(tenures) * itemMemory)
+	return r.spendItems(len(tenures), PartItems)
 }
 
 // forget answers POST /v1/forget.
@@ -188,7 +197,7 @@ func (s *server) forget(ctx context.Context, _ *request, body *ForgetRequest) (a
 	if err := tenure.ValidateOwner(body.Owner); err != nil {
 		return nil, about(body.Key, err)
 	}
-	tenures := []tenure.Tenure{{Key: body.Key, Epoch: body.Epoch}}
+	tenures := []tenure.Tenure{{Key: body.Key, Epoch: uint64(body.Epoch)}}
 	return s.one(s.backend.Forget(ctx, tenure.ForgetRequest{Owner: body.Owner, Tenures: tenures}))
 }
 
@@ -281,6 +290,18 @@ func (s *server) get(ctx context.Context, r *request) (any, error) {
 	return LeaseOf(view), nil
 }
 
+// getByQuery serves GET /v1/lease?key=KEY, for keys that a proxy would normalize in a path.
+func (s *server) getByQuery(r *request) (any, error) {
+	values, err := query(r, "key")
+	if err != nil {
+		return nil, err
+	}
+	r.name = values.Get("key")
+	ctx, cancel := bounded(r, 0)
+	defer cancel()
+	return s.get(ctx, r)
+}
+
 // list answers GET /v1/leases.
 func (s *server) list(r *request) (any, error) {
 	listing, err := listing(r)
@@ -323,23 +344,23 @@ func listing(r *request) (tenure.Listing, error) {
 // Acquire asks for one key; req.Keys must be empty. A retry with the same
 // request id is always safe.
 func (c *Client) Acquire(ctx context.Context, req AcquireRequest) (Grant, error) {
-	return fetch[Grant](ctx, c, call{method: http.MethodPost, path: "/v1/acquire", key: req.Key, body: req})
+	return fetch[Grant](ctx, c, call{method: http.MethodPost, path: "/v1/acquire", key: req.Key, body: req, idempotent: true})
 }
 
 // Renew extends tenures; the results are in their order.
 func (c *Client) Renew(ctx context.Context, req RenewRequest) ([]Result, error) {
 	req.Tenures = append([]Tenure{}, req.Tenures...) // none is an empty array, not null
-	return c.results(ctx, "/v1/renew", req, len(req.Tenures))
+	return c.results(ctx, call{method: http.MethodPost, path: "/v1/renew", body: req, idempotent: true}, len(req.Tenures))
 }
 
 // Release ends tenures; the results are in their order.
 func (c *Client) Release(ctx context.Context, req ReleaseRequest) ([]Result, error) {
 	req.Tenures = append([]Ending{}, req.Tenures...)
-	return c.results(ctx, "/v1/release", req, len(req.Tenures))
+	return c.results(ctx, call{method: http.MethodPost, path: "/v1/release", body: req}, len(req.Tenures))
 }
 
-func (c *Client) results(ctx context.Context, path string, body any, want int) ([]Result, error) {
-	answer, err := fetch[Results](ctx, c, call{method: http.MethodPost, path: path, body: body})
+func (c *Client) results(ctx context.Context, what call, want int) ([]Result, error) {
+	answer, err := fetch[Results](ctx, c, what)
 	if err != nil {
 		return nil, err
 	}

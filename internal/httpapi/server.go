@@ -73,6 +73,7 @@ func NewHandler(cfg Config) http.Handler {
 	s.routes = append(s.commands(), []route{
 		{http.MethodGet, "/v1/leases", auth.Read, s.list},
 		{http.MethodGet, "/v1/leases/", auth.Read, telling(s.get)},
+		{http.MethodGet, "/v1/lease", auth.Read, s.getByQuery},
 		{http.MethodGet, "/v1/watch", auth.Read, nil},
 		{http.MethodGet, "/v1/status", auth.Read, telling(s.status)},
 		{http.MethodGet, "/v1/members", auth.Read, telling(s.members)},
@@ -195,14 +196,16 @@ func (s *server) answer(w http.ResponseWriter, r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if r.ContentLength != 0 && route.method != http.MethodPost {
-		return nil, invalid("body", "given", "left out for "+r.Method)
-	}
 	ctx, done, err := s.authorize(w, r, route)
 	if err != nil {
 		return nil, err
 	}
 	defer done()
+	if r.ContentLength != 0 && route.method != http.MethodPost {
+		if err := discardBody(w, r); err != nil {
+			return nil, err
+		}
+	}
 	if err := s.sameCluster(w, r); err != nil {
 		return nil, err
 	}
@@ -308,6 +311,9 @@ func (r *route) name(path string) (name string, ok bool) {
 // allows reports whether the route is for that method. A HEAD is a GET without
 // the body, which a watch and a backup have nothing without.
 func (r *route) allows(method string) bool {
+	if method == http.MethodOptions { // HAProxy's default for health checks
+		return r.role == auth.None
+	}
 	return method == r.method || method == http.MethodHead && r.method == http.MethodGet && r.endpoint != nil && r.path != "/v1/backup"
 }
 

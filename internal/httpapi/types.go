@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"strings"
 	"time"
 
 	"example.com/tenure"
@@ -25,6 +26,7 @@ type ClusterRequest struct {
 	Finalize         bool  `json:"finalize,omitempty"`
 	LargestTTLMillis int64 `json:"largest_ttl_ms,omitempty"`
 	StoresKnown      bool  `json:"stores_known,omitempty"`
+	StopFloor        bool  `json:"stop_floor,omitempty"`
 }
 
 // A TransferRequest is the body of POST /v1/transfer.
@@ -104,6 +106,11 @@ type Status struct {
 	Members          []Member `json:"members"`
 	WaitsFor         string   `json:"waits_for,omitempty"` // before the node can serve
 	Failure          string   `json:"failure,omitempty"`   // why the node failed
+
+	FormatVersion     uint8  `json:"format_version,omitempty"`
+	Floor             string `json:"floor,omitempty"` // moving, stopped or pinned
+	KeyQuota          int    `json:"key_quota,omitempty"`
+	RestoreWaitMillis int64  `json:"restore_wait_ms,omitempty"` // until a restored cluster grants keys
 }
 
 // StatusOf returns the status as the API writes it.
@@ -114,6 +121,7 @@ func StatusOf(s tenure.Status) Status {
 		Term: s.Term, CommitIndex: s.CommitIndex, AppliedIndex: s.AppliedIndex, Checksum: fmt.Sprintf("%016x", s.Checksum),
 		LargestTTLMillis: s.LargestTTL.Milliseconds(), Records: s.Records, Held: s.Held, Waiting: s.Waiting,
 		Members: membersOf(s.Members), WaitsFor: s.WaitsFor, Failure: s.Err,
+		FormatVersion: s.FormatVersion, Floor: s.Floor, KeyQuota: s.KeyQuota,
 	}
 }
 
@@ -290,10 +298,19 @@ func interrupted(ctx context.Context, key string, maybe bool, reason string, err
 	if cause := ctx.Err(); cause != nil {
 		err = cause
 	}
+	if context.Cause(ctx) == errAbandoned {
+		err = errAbandoned
+	}
 	return &tenure.UnavailableError{Key: key, MaybeApplied: maybe, Reason: reason, Err: err}
 }
 
 // ceilMillis rounds up, so that whoever waits for as long finds it over.
 func ceilMillis(d time.Duration) int64 {
 	return int64((d + time.Millisecond - 1) / time.Millisecond)
+}
+
+// HeldByReplica reports whether the record is held by an owner named replica or
+// replica/ID, which is how holders name themselves.
+func HeldByReplica(r tenure.Record, replica string) bool {
+	return r.Held && strings.HasPrefix(r.Owner+"/", replica+"/")
 }

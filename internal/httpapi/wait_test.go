@@ -56,7 +56,7 @@ func TestAcquireWaits(t *testing.T) {
 		}
 
 		time.AfterFunc(30*time.Minute, func() {
-			_, err := c.Release(t.Context(), ReleaseRequest{Owner: "r1", Tenures: []Ending{{Key: "k", Epoch: first.Record.Epoch}}})
+			_, err := c.Release(t.Context(), ReleaseRequest{Owner: "r1", Tenures: []Ending{{Key: "k", Epoch: Epoch(first.Record.Epoch)}}})
 			if err != nil {
 				t.Error(err)
 			}

@@ -54,6 +54,7 @@ func (s *server) watch(r *request) error {
 		return reading(err)
 	}
 	r.writer.Header().Set("Content-Type", "text/event-stream")
+	r.writer.Header().Set("X-Accel-Buffering", "no") // nginx buffers responses by default
 	stream := &stream{control: http.NewResponseController(r.writer), writer: r.writer, cluster: status.ClusterID}
 	fmt.Fprintf(&stream.buffer, "id: %s-%d\n\n", stream.cluster, start)
 	if another {
@@ -83,10 +84,10 @@ func watchOptions(r *request) (o tenure.WatchOptions, cluster string, err error)
 	}
 	at := strings.LastIndexByte(last, '-')
 	o.Resume = true
-	if o.After, err = strconv.ParseUint(last[at+1:], 10, 64); err != nil || at < 0 {
+	if o.After, err = strconv.ParseUint(last[at+1:], 10, 64); err != nil {
 		return o, "", invalid("Last-Event-ID", shown([]byte(last)), "the id of an event, CLUSTER-INDEX")
 	}
-	return o, last[:at], nil
+	return o, last[:max(at, 0)], nil // a bare index names no cluster, so the watch reports "missed"
 }
 
 // A stream writes the events of a watch.

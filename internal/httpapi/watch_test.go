@@ -150,7 +150,7 @@ func TestWatchResumes(t *testing.T) {
 		<-exactEnded
 		<-lateEnded
 		<-anotherEnded
-		for _, id := range []string{"2", "x", "c-1.5", "c-", "c-18446744073709551616"} {
+		for _, id := range []string{"x", "c-1.5", "c-", "c-18446744073709551616"} {
 			w := ask(NewHandler(Config{Backend: f}), "GET", "/v1/watch", "", "Last-Event-ID", id)
 			wantRefusal(t, id, w, 400, "invalid Last-Event-ID "+id+": must be the id of an event, CLUSTER-INDEX")
 		}
