@@ -23,6 +23,7 @@ import (
 	"example.com/tenure/auth"
 	"example.com/tenure/fsm"
 	"example.com/tenure/internal/wire"
+	"example.com/tenure/node/internal/migrate"
 	"example.com/tenure/node/internal/storage"
 )
 
@@ -87,7 +88,8 @@ func (n *Node) Backup(ctx context.Context, w io.Writer) (info BackupInfo, err er
 // takes the log whole: entries at its end of which nobody knows whether a
 // quorum had them count as applied, which is one of their two outcomes.
 func BackupStopped(ctx context.Context, data Storage, w io.Writer) (BackupInfo, error) {
-	if err := storage.CheckThere(data); err != nil {
+	data, err := migrate.ForBackup(data)
+	if err != nil {
 		return BackupInfo{}, err
 	}
 	stores, err := openStopped(data)
@@ -367,7 +369,13 @@ func Restore(ctx context.Context, backup io.ReadSeeker, cfg RestoreConfig) (Rest
 	if cfg.Storage != nil {
 		return out, writeRestored(cfg.Storage, whose, state)
 	}
-	return out, storage.Fill(cfg.Dir, func(data Storage) error { return writeRestored(data, whose, state) })
+	if err := storage.Fill(cfg.Dir, func(data Storage) error { return writeRestored(data, whose, state) }); err != nil {
+		return out, err
+	}
+	if err := inheritOwner(cfg.Dir); err != nil {
+		return out, fmt.Errorf("the data is restored, but does not belong to the owner of %s; run chown -R before starting the node: %w", cfg.Dir, err)
+	}
+	return out, nil
 }
 
 // checkGone fails if anybody runs where the old cluster was: one of its nodes, or of

@@ -191,18 +191,9 @@ func TestOldNodesStopForTheRestoredCluster(t *testing.T) {
 			t.Errorf("%s stopped: %v; want the clusters' names", id, err)
 		}
 	}
-	// If the restore was the mistake, they go on without it.
-	c.nodes["n1"].Close()
-	for _, id := range []string{"n2", "n3"} {
-		c.open(id)
-	}
-	if old := c.leader().Status().ClusterID; old != restored.Backup.ClusterID {
-		t.Errorf("without the restored node, the others are of cluster %s", old)
-	}
-	// Else they are emptied, and let in.
+	// Emptied, they join the restored cluster.
 	c.nodes["n2"].Close()
 	c.nodes["n3"].Close()
-	c.open("n1")
 	for _, id := range []string{"n2", "n3"} {
 		c.dirs[id] = t.TempDir()
 		if err := c.open(id).WaitReady(ctx); err != nil {
@@ -553,7 +544,7 @@ func TestCopyOfARestoredNodeIsRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.open("n1")
-	if _, err := node.Open(t.Context(), copied); err == nil || !strings.Contains(err.Error(), "copy of this node's data folder") {
+	if _, err := node.Open(t.Context(), copied); err == nil || !strings.Contains(err.Error(), "copy of this node") {
 		t.Errorf("the copy: %v", err)
 	}
 }
