@@ -53,14 +53,14 @@ func (h *Holder) Successor() tenure.Successor {
 // [Holder.Successor] with that request id. Until it is, Collect waits in the queue
 // for the key as AcquireWait does, so call it before the release or after it. A
 // grant that nobody collects within the TTL goes to the first in the queue, and
-// Collect waits on for its turn. After an error it takes another Successor: what is
-// released to this one may be handed back at any time, so it is refused as lost.
+// Collect waits on for its turn. Collect each Successor once. A second call is
+// refused as lost while the first call or its lease could still release the tenure.
 func (h *Holder) Collect(ctx context.Context, key, requestID string, options ...Option) (*Lease, error) {
 	if err := tenure.ValidateRequestID(requestID); err != nil {
 		return nil, err
 	}
 	// Whoever releases may make the tenure at any time, whatever is answered here.
-	a := acquisition{id: requestID, wait: true, collects: true, options: all(options), attempts: attempts{unknown: true}}
+	a := acquisition{id: requestID, wait: true, collects: requestID, options: all(options), attempts: attempts{unknown: true}}
 	r := h.acquire(ctx, []string{key}, a)[0]
 	return r.Lease, r.Err
 }
@@ -128,7 +128,7 @@ type acquisition struct {
 	key      string
 	id       string // the request id, the same in all attempts
 	wait     bool   // in the queue
-	collects bool   // the request id is one that somebody may release to
+	collects string // the request id that was given to Collect, or ""
 	options  Option
 	adopts   []uint64 // in the order of the keys, the epochs of tenures that stand already; nil for an acquire
 	claimed  bool     // it counts among the holder's acquires of the key
@@ -317,8 +317,8 @@ func (h *Holder) claim(acquisitions []*acquisition) (claimed []*acquisition) {
 func (h *Holder) claimOne(a *acquisition) {
 	l := h.leases[a.key]
 	switch {
-	case h.abandoned[tenure.Ending{Key: a.key, RequestID: a.id}]:
-		a.result.Err = &tenure.LostError{Key: a.key, Owner: h.owner, RequestID: a.id, Reason: "this holder has stopped to collect it, and hands back what comes of it"}
+	case h.collected[tenure.Ending{Key: a.key, RequestID: a.collects}]:
+		a.result.Err = &tenure.LostError{Key: a.key, Owner: h.owner, RequestID: a.id, Reason: "this holder has already called Collect with this request id"}
 		return
 	case a.wait:
 	case l != nil:
@@ -338,6 +338,9 @@ func (h *Holder) claimOne(a *acquisition) {
 	}
 	h.acquiring[a.key]++
 	a.claimed = true
+	if a.collects != "" {
+		h.collected[tenure.Ending{Key: a.key, RequestID: a.collects}] = true
+	}
 }
 
 // unclaim is called with the lock held, when a claimed acquisition is settled.
@@ -360,9 +363,6 @@ func (h *Holder) failLocked(a *acquisition, err error) {
 		return
 	}
 	h.unclaim(a.key)
-	if a.collects {
-		h.abandoned[tenure.Ending{Key: a.key, RequestID: a.id}] = true
-	}
 	switch {
 	case a.epoch != 0:
 		h.giveBack(tenure.Ending{Key: a.key, Epoch: a.epoch})
@@ -410,14 +410,15 @@ func (h *Holder) makeLease(a *acquisition, g tenure.Grant, sentAt time.Duration)
 		return
 	}
 	l := &Lease{
-		holder:    h,
-		key:       a.key,
-		epoch:     g.Record.Epoch,
-		forgotten: g.Record.ForgottenAtEpoch,
-		options:   a.options,
-		done:      make(chan struct{}),
-		granted:   g.TTL,
-		fence:     h.cadence.fence(sentAt, g.TTL),
+		holder:      h,
+		key:         a.key,
+		epoch:       g.Record.Epoch,
+		forgotten:   g.Record.ForgottenAtEpoch,
+		collectedAs: a.collects,
+		options:     a.options,
+		done:        make(chan struct{}),
+		granted:     g.TTL,
+		fence:       h.cadence.fence(sentAt, g.TTL),
 	}
 	l.gate.fence.Store(int64(l.fence))
 	l.renewal.lease, l.deadline.lease = l, l
@@ -476,4 +477,10 @@ func (h *Holder) renewOne(ctx context.Context, a *acquisition, n int) (sentAt ti
 		Renewals: []tenure.Renewal{{Key: a.key, Epoch: a.epoch, TTL: h.cadence.ttl}},
 	})
 	return sentAt, resultAt(results, 0)
+}
+
+// endCollection frees the request id of a collected tenure that is known to be over.
+// It is called with the lock held.
+func (h *Holder) endCollection(l *Lease) {
+	delete(h.collected, tenure.Ending{Key: l.key, RequestID: l.collectedAs})
 }

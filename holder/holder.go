@@ -42,7 +42,7 @@ type Holder struct {
 	acquiring map[string]int    // acquires on their way, by key
 	returns   returns
 	doubtful  map[string]uint64      // by key, up to which epoch a release without an answer may end a tenure
-	abandoned map[tenure.Ending]bool // what Collect gave up, which may be released at any time
+	collected map[tenure.Ending]bool // calls of Collect whose tenure is not known to be over
 	renewals  timeline
 	deadlines timeline
 	calls     int  // renewals on their way, in batches
@@ -69,7 +69,7 @@ func New(cfg Config) (*Holder, error) {
 		acquiring: make(map[string]int),
 		returns:   returns{pending: make(map[string][]tenure.Ending)},
 		doubtful:  make(map[string]uint64),
-		abandoned: make(map[tenure.Ending]bool),
+		collected: make(map[tenure.Ending]bool),
 	}
 	if err := owners.Begin(h.owner); err != nil {
 		h.log.Warn("should this process crash, its leases may have to run out", "owner", h.owner, "error", err)

@@ -25,6 +25,8 @@ type Lease struct {
 	bound     atomic.Pointer[boundContext] // nil until somebody asks for it, and once the gate has closed
 	done      chan struct{}                // closed when phase becomes over
 
+	collectedAs string // the request id that was given to Collect, or ""
+
 	// Everything below is guarded by holder.mu.
 
 	phase   phase

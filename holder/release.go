@@ -70,6 +70,8 @@ func (l *Lease) release(ctx context.Context, ending tenure.Ending, forget bool) 
 	defer h.mu.Unlock()
 	if l.releaseErr = err; err != nil {
 		h.doubtful[l.key] = max(h.doubtful[l.key], l.epoch)
+	} else {
+		h.endCollection(l)
 	}
 	h.finish(l, l.fenced())
 	return err

@@ -151,6 +151,7 @@ func (h *Holder) extend(l *Lease, granted, sentAt, now time.Duration) (resumed b
 // lose ends a lease whose tenure is over.
 func (h *Holder) lose(l *Lease, cause error) {
 	h.figures.lost++
+	h.endCollection(l)
 	h.log.Warn("lost a lease", "key", l.key, "epoch", l.epoch, "error", cause)
 	h.finish(l, l.fencedFor(tenure.LeaseLost, cause))
 }
