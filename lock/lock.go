@@ -13,7 +13,8 @@
 // it: the context ends. A program that writes to a store which others write to
 // asks [Held] before it acknowledges, and gives the store the fencing token.
 //
-// What is locked leaves no record behind, so a lock for each order is fine. One
+// What is locked leaves no record behind, so a lock for each order is fine. On a
+// finalized cluster, a key that has a record keeps it, and its data stays live. One
 // holder has any number of locks.
 package lock
 
@@ -81,7 +82,7 @@ func lock(ctx context.Context, acquire acquire, key string, with []Option) (cont
 	}
 	since := time.Now()
 	held := lease.Context()
-	locked, cancel := context.WithCancelCause(ctx)
+	locked, cancel := lease.WithContext(ctx)
 	locked = context.WithValue(locked, lockKey{}, &holding{lease, cancel})
 	stop := context.AfterFunc(held, func() {
 		cancel(context.Cause(held))

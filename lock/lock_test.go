@@ -290,3 +290,37 @@ func Example() {
 	fmt.Println(token, err)
 	// Output: 1 <nil>
 }
+
+type releaseHook struct {
+	tenure.Store
+	before func()
+}
+
+func (s *releaseHook) Release(ctx context.Context, req tenure.ReleaseRequest) []tenure.Result {
+	s.before()
+	return s.Store.Release(ctx, req)
+}
+
+// The store may grant the lock to another process as soon as it gets the release.
+func TestContextIsCancelledBeforeRelease(t *testing.T) {
+	store := &releaseHook{Store: holdertest.NewStore(nil)}
+	for i := 0; i < 200 && !t.Failed(); i++ {
+		h, err := holder.New(holder.Config{Store: store, Replica: "r"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		locked, unlock, err := lock.New(h).Lock(t.Context(), "job")
+		if err != nil {
+			t.Fatal(err)
+		}
+		store.before = func() {
+			if cause := context.Cause(locked); !errors.Is(cause, tenure.ErrFenced) {
+				t.Errorf("the context's cause at the release is %v", cause)
+			}
+		}
+		if err := h.Close(t.Context()); err != nil {
+			t.Error(err)
+		}
+		unlock()
+	}
+}
