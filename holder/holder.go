@@ -45,8 +45,9 @@ type Holder struct {
 	collected map[tenure.Ending]bool // calls of Collect whose tenure is not known to be over
 	renewals  timeline
 	deadlines timeline
-	calls     int  // renewals on their way, in batches
-	troubled  bool // the newest renewal got no answer
+	calls     int          // renewals on their way, in batches
+	troubled  bool         // the newest renewal got no answer
+	warnings  warningLimit // about single leases
 	figures   figures
 }
 
@@ -189,6 +190,7 @@ func (h *Holder) finishClose(ctx context.Context, leases []*Lease) error {
 	for _, l := range leases {
 		h.finish(l, l.fenced())
 	}
+	h.warnings.summarize(h.log)
 	over := len(h.doubtful) == 0 // else a release was given up, and who outlives this process can make up for it
 	h.mu.Unlock()
 	if unreleased > 0 {

@@ -542,3 +542,21 @@ func metricOf(t *testing.T, h *holder.Holder, name string) string {
 	t.Fatalf("no %s in\n%s", name, &text)
 	return ""
 }
+
+func TestMassLossIsSummarized(t *testing.T) {
+	inBubble(t, func(t *testing.T, b *bubble) {
+		log := &logBuffer{}
+		h := b.make(holder.Config{Replica: "replica-2", TTL: ttl, Logger: hclog.New(&hclog.LoggerOptions{Output: log})})
+		for i := range 500 {
+			l, err := h.Acquire(t.Context(), fmt.Sprint(i))
+			if err != nil {
+				t.Fatal(err)
+			}
+			b.store.Store.Release(t.Context(), tenure.ReleaseRequest{Owner: h.Owner(), Endings: []tenure.Ending{{Key: l.Key(), Epoch: l.Epoch()}}})
+		}
+		time.Sleep(time.Minute)
+		if lines, summaries := log.count("[WARN]"), log.count("leases=490"); lines != 11 || summaries != 1 {
+			t.Errorf("%d warnings with %d summaries, want 11 with 1", lines, summaries)
+		}
+	})
+}

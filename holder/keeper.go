@@ -60,6 +60,9 @@ func (h *Holder) tick() time.Duration {
 	}
 	h.sendRenewals(now)
 	h.sendReturns(now)
+	if now >= h.warnings.until {
+		h.warnings.summarize(h.log)
+	}
 	return h.untilNext(now)
 }
 
@@ -71,7 +74,7 @@ func (h *Holder) untilNext(now time.Duration) time.Duration {
 	if at, ok := h.deadlines.earliest(); ok {
 		wait = min(wait, at-now)
 	}
-	if len(h.leases) > 0 {
+	if len(h.leases) > 0 || h.warnings.pending() {
 		wait = min(wait, lookout)
 	}
 	if at, ok := h.returns.next(); ok {
@@ -126,7 +129,9 @@ func (l *Lease) unserved(now time.Duration) string {
 // letGo ends a lease that nobody serves, and has its tenure released in the
 // background. It is called with the lock held, and no renewal on its way.
 func (h *Holder) letGo(l *Lease, reason string) {
-	h.log.Warn("released a lease that nobody served", "key", l.key, "epoch", l.epoch, "reason", reason)
+	if h.warnings.allow(h.clock.Now()) {
+		h.log.Warn("released a lease that nobody served", "key", l.key, "epoch", l.epoch, "reason", reason)
+	}
 	h.finish(l, l.fencedFor(tenure.LeaseReleased, errors.New(reason)))
 	h.giveBack(tenure.Ending{Key: l.key, Epoch: l.epoch})
 }

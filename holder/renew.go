@@ -152,7 +152,9 @@ func (h *Holder) extend(l *Lease, granted, sentAt, now time.Duration) (resumed b
 func (h *Holder) lose(l *Lease, cause error) {
 	h.figures.lost++
 	h.endCollection(l)
-	h.log.Warn("lost a lease", "key", l.key, "epoch", l.epoch, "error", cause)
+	if h.warnings.allow(h.clock.Now()) {
+		h.log.Warn("lost a lease", "key", l.key, "epoch", l.epoch, "error", cause)
+	}
 	h.finish(l, l.fencedFor(tenure.LeaseLost, cause))
 }
 
