@@ -9,30 +9,27 @@ import (
 	"example.com/tenure"
 )
 
-// bootClock reads CLOCK_BOOTTIME, counted from origin so that readings stay
-// small.
-type bootClock struct{ origin time.Duration }
-
+// newBootClock returns CLOCK_BOOTTIME, counted from now so that readings stay small.
 func newBootClock() tenure.Clock {
 	origin, err := boottime()
 	if err != nil { // a sandbox that forbids the call: then as on other systems
 		return tenure.MonotonicClock()
 	}
-	return bootClock{origin: origin}
-}
-
-// Now is tenure.Clock's. Should the call be forbidden while the process runs,
-// the reading is one that lies behind every fence: gates close, and no grant
-// opens them, since a fence counted from there would overflow.
-func (c bootClock) Now() time.Duration {
-	now, err := boottime()
-	if err != nil {
-		return math.MaxInt64
+	start := time.Now()
+	return &bootClock{
+		exact: func() time.Duration {
+			now, err := boottime()
+			if err != nil { // forbidden later: past every fence, so gates close and stay closed
+				return math.MaxInt64
+			}
+			return now - origin
+		},
+		cheap: func() (wall, mono time.Duration) {
+			now := time.Now()
+			return time.Duration(now.UnixNano()), now.Sub(start)
+		},
 	}
-	return now - c.origin
 }
-
-func (c bootClock) AfterFunc(d time.Duration, f func()) tenure.Timer { return time.AfterFunc(d, f) }
 
 // boottime reads the time since the host's boot.
 func boottime() (time.Duration, error) {

@@ -105,14 +105,15 @@ func validateReplica(replica string) error {
 // another.
 //
 // On Linux it is CLOCK_BOOTTIME, which goes on counting while the host is
-// suspended, so that a holder wakes up fenced. A reading is one system call.
+// suspended, so that a holder wakes up fenced. A reading is one system call,
+// but the gate needs only one per millisecond, and one after a suspend.
 // On every other system it is [tenure.MonotonicClock]. On macOS that one
 // stands still while the host is suspended; on the others it depends on the
 // system and its version, so assume that it does. There a host that may be
 // suspended relies on the durable layer alone.
 //
-// [tenure.MonotonicClock] can be configured on Linux as well. It is read
-// without a system call, several times faster, and notices no suspension.
+// [tenure.MonotonicClock] can be configured on Linux as well. Its gate is
+// about twice as fast, and does not detect a suspend.
 //
 // The timers of all of these run on Go's monotonic clock: after a suspension
 // they are late. The gate doesn't depend on them.

@@ -134,7 +134,7 @@ type gate struct {
 // pass reports whether the gate is open. The clock is read before the fence:
 // a gate that was shut while the caller was between the two is seen shut.
 func (g *gate) pass(clock tenure.Clock) bool {
-	now := clock.Now()
+	now := g.read(clock)
 	if now >= time.Duration(g.fence.Load()) {
 		return false
 	}
@@ -142,6 +142,17 @@ func (g *gate) pass(clock tenure.Clock) bool {
 		g.untried.Store(false)
 	}
 	return true
+}
+
+// read returns the time to compare with the fence: a cheap upper bound if that passes,
+// and otherwise the exact time.
+func (g *gate) read(clock tenure.Clock) time.Duration {
+	if boot, ok := clock.(*bootClock); ok {
+		if bound := boot.upperBound(); bound < time.Duration(g.fence.Load()) {
+			return bound
+		}
+	}
+	return clock.Now()
 }
 
 // advance moves the fence forward. It never moves it back, nor opens a gate
@@ -162,8 +173,8 @@ func (g *gate) shutFor(reason *tenure.FencedError) {
 // its return, nobody else could have been granted the key. Else it returns a
 // [*tenure.FencedError] and nothing may be acknowledged.
 //
-// It is meant for a write path: it takes no lock, waits for nothing, allocates
-// nothing when it passes, and reads the clock once. It can be called
+// It is meant for a write path: it never waits, and it allocates
+// nothing when it passes. It can be called
 // concurrently. What happens after it returns it can't vouch for: look after
 // the work as well, or use [Lease.Do].
 //
