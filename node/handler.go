@@ -25,6 +25,10 @@ type handler struct {
 	client, keeps bool
 }
 
+func (n *Node) newHandler(conn net.Conn, peer wire.Hello) *handler {
+	return &handler{node: n, conn: conn, role: auth.CallerOf(conn).Role, client: peer.NodeID == ""}
+}
+
 // roles are what the operations take. Those that are not here are for nodes.
 var roles = map[byte]auth.Role{
 	wire.OpConfigure: auth.Admin, wire.OpJoin: auth.Admin, wire.OpRemove: auth.Admin, wire.OpTransfer: auth.Admin,

@@ -23,7 +23,7 @@ func (r replica) Apply(entry *raft.Log) any {
 	if entry.Type != raft.LogCommand {
 		return nil
 	}
-	if applied := r.node.machine.Apply(machine.Entry{Index: entry.Index, Term: entry.Term, Data: entry.Data}); applied != nil {
+	if applied := r.node.machine.Apply(machine.Entry{Index: entry.Index, Term: entry.Term, Data: entry.Data, AppendedAt: entry.AppendedAt}); applied != nil {
 		return applied
 	}
 	return nil
