@@ -2,12 +2,12 @@ package node
 
 import (
 	"context"
-	"errors"
 	"slices"
-	"syscall"
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"example.com/tenure/internal/wire"
 )
 
 // When a process dies, its kernel closes its connections and refuses new ones.
@@ -114,7 +114,7 @@ func (n *Node) refuses(addr string) bool {
 		case err == nil:
 			_ = conn.Close()
 			refused = 0
-		case !errors.Is(err, syscall.ECONNREFUSED):
+		case !wire.IsRefused(err):
 			return false
 		default:
 			refused++

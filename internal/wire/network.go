@@ -2,8 +2,10 @@ package wire
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
+	"syscall"
 	"time"
 
 	"example.com/tenure"
@@ -25,6 +27,14 @@ type Network interface {
 // TCP returns the system's network. A connection whose other end has vanished
 // breaks after about ten seconds.
 func TCP() Network { return tcp{} }
+
+// wsaConnRefused is WSAECONNREFUSED. Windows never returns syscall.ECONNREFUSED.
+const wsaConnRefused = syscall.Errno(10061)
+
+// IsRefused reports whether a dial reached its address and found no listener.
+func IsRefused(err error) bool {
+	return errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, wsaConnRefused)
+}
 
 type tcp struct{}
 
