@@ -3,6 +3,7 @@ package node
 import (
 	"errors"
 	"fmt"
+	"reflect"
 	"sync"
 	"time"
 
@@ -30,15 +31,29 @@ type refusals struct {
 // enqueueTimeout bounds how long Raft's main loop may take to look at an entry.
 const enqueueTimeout = time.Second
 
-// propose answers once. A future of hashicorp/raft may never be answered after
-// a shutdown, so nobody waits for one but this goroutine; it ends because
-// nothing is in flight when Close shuts Raft down.
+// awaitFuture returns the future's error, or raft.ErrRaftShutdown once the node
+// has shut down.
+//
+// Raft never resolves the future of an entry that commits while it shuts down
+// (hashicorp/raft#498), and Error cannot be cancelled. Its futures do have an
+// exported ShutdownCh field for that purpose. Raft leaves it unset for log
+// entries, and only reflection reaches it, because their type is unexported.
+func (n *Node) awaitFuture(future raft.Future) error {
+	if v := reflect.Indirect(reflect.ValueOf(future)); v.Kind() == reflect.Struct {
+		if field := v.FieldByName("ShutdownCh"); field.CanSet() && field.Type() == reflect.TypeOf(n.closed) {
+			field.Set(reflect.ValueOf(n.closed))
+		}
+	}
+	return future.Error()
+}
+
+// propose submits an entry. The returned channel receives one outcome.
 func (p *proposer) propose(entry []byte) <-chan leader.Outcome {
 	out := make(chan leader.Outcome, 1)
 	started := p.node.proposals.start(func() {
 		began := time.Now()
 		future := p.raft.Apply(entry, enqueueTimeout)
-		err := future.Error()
+		err := p.node.awaitFuture(future)
 		if err == nil {
 			if applied, ok := future.Response().(*machine.Applied); ok {
 				p.node.figures.commits.add(time.Since(began))
