@@ -11,6 +11,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"net"
 	"slices"
 	"sync"
 	"time"
@@ -24,9 +25,9 @@ import (
 
 // Config describes a [Client].
 type Config struct {
-	// Addrs are the HOST:PORT of some nodes of the cluster, best of all of them. One is
-	// enough to find the leader. But who knows one only, or one name for all, reads from
-	// that node also while it is cut off from the others.
+	// Addrs are the HOST:PORT of some nodes of the cluster, preferably all. An address
+	// may be a DNS name or a TCP load balancer for several nodes: the client
+	// reconnects when the node behind it cannot serve.
 	Addrs []string
 	// Network replaces TCP.
 	Network Network
@@ -95,7 +96,9 @@ func Dial(cfg Config) (*Client, error) {
 	if err := cfg.TLS.Validate(); err != nil {
 		return nil, err
 	}
-	cfg.Network = cmp.Or(cfg.Network, wire.TCP())
+	if cfg.Network == nil || cfg.Network == wire.TCP() {
+		cfg.Network = route.RoundRobin(wire.TCP(), net.DefaultResolver.LookupHost)
+	}
 	if cfg.TLS != nil {
 		cfg.Network = cfg.TLS.Secure(cfg.Network)
 	}
@@ -144,7 +147,7 @@ func (c *Client) endpoint(ctx context.Context) (route.Endpoint, error) {
 		return nil, &tenure.UnavailableError{Reason: "the call had ended before it was sent", Err: err}
 	}
 	addr, forward := c.choose()
-	conn, _, err := c.conns.Get(ctx, addr)
+	conn, node, err := c.conns.Get(ctx, addr)
 	if err != nil {
 		c.failed(addr)
 		return nil, &tenure.UnavailableError{Reason: fmt.Sprintf("%s can't be reached", addr), Err: err}
@@ -153,7 +156,15 @@ func (c *Client) endpoint(ctx context.Context) (route.Endpoint, error) {
 	if forward {
 		flags = 0
 	}
-	return attempt{route.Remote{Conn: conn, Flags: flags, Told: c.told}, c, addr}, nil
+	self := node.NodeID
+	told := func(n *wire.NotLeader) {
+		if n.LeaderAddr == "" || n.LeaderID == self { // a former leader whose disk hangs still names itself
+			c.conns.Rotate(addr, conn)
+			n = &wire.NotLeader{}
+		}
+		c.told(n)
+	}
+	return attempt{route.Remote{Conn: conn, Flags: flags, Told: told}, c, addr}, nil
 }
 
 // choose returns the address for the next attempt, and whether the node there
@@ -220,6 +231,7 @@ func (a attempt) Lease(ctx context.Context, b route.Batch) []tenure.Result {
 	// it may be cut off from the others.
 	answered := slices.ContainsFunc(results, func(r tenure.Result) bool { return !errors.Is(r.Err, tenure.ErrUnavailable) })
 	if a.Conn.Err() != nil || ctx.Err() != nil && b.Waits == nil || !answered && a.Flags&wire.FlagForwarded == 0 {
+		a.client.conns.Rotate(a.addr, a.Conn)
 		a.client.failed(a.addr)
 	} else if answered {
 		a.client.answered(a.addr)

@@ -60,6 +60,7 @@ func (c *Client) once(ctx context.Context, most time.Duration, call func(context
 		err = call(ctx, conn, node)
 	}
 	if err != nil && !errors.Is(err, tenure.ErrInvalid) {
+		c.conns.Rotate(addr, conn)
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		c.moveOn(&c.reads, addr)

@@ -24,8 +24,9 @@ type Pool struct {
 	ctx context.Context
 	end context.CancelFunc
 
-	mu     sync.Mutex
-	byAddr map[string]*peerConn
+	mu       sync.Mutex
+	byAddr   map[string]*peerConn
+	draining sync.WaitGroup // connections that Rotate replaced
 }
 
 // A peerConn is one attempt to connect to an address, and the connection that came of it.
@@ -33,6 +34,7 @@ type peerConn struct {
 	dialled chan struct{} // closed when the others are set
 	conn    *wire.Conn    // nil if there is an error
 	peer    wire.Hello
+	began   time.Time
 	err     error
 }
 
@@ -51,7 +53,7 @@ func NewClientPool(network wire.Network, addrs []string, clock tenure.Clock) *Po
 	pin := wire.Pin{Addrs: addrs, Clock: clock}
 	p := NewPool(network, func() wire.Hello {
 		h := pin.Hello()
-		h.FormatVersion = fsm.FormatVersion
+		h.FormatVersion = fsm.NewestVersion
 		return h
 	})
 	p.meet = func(addr string, node wire.Hello) *wire.Refused {
@@ -118,7 +120,7 @@ func (p *Pool) at(addr string) (*peerConn, error) {
 	if before != nil && before.stands() {
 		return before, nil
 	}
-	c := &peerConn{dialled: make(chan struct{})}
+	c := &peerConn{dialled: make(chan struct{}), began: time.Now()}
 	p.byAddr[addr] = c
 	go func() {
 		defer close(c.dialled)
@@ -192,6 +194,51 @@ func (p *Pool) dial(addr string) (*wire.Conn, wire.Hello, error) {
 	return wire.NewConn(nc, connConfig), peer, nil
 }
 
+const (
+	// rotateAfter is the minimum age of a connection that Rotate replaces. It
+	// limits redials while no node can serve.
+	rotateAfter = 500 * time.Millisecond
+	// drainIdle is how long a replaced connection must be unused to be closed.
+	drainIdle = time.Second
+)
+
+// Rotate makes later calls to addr use a new connection instead of conn, because
+// a DNS name or a load balancer may lead to another node next time. It does nothing
+// if addr is the node's own address. Calls and watches on conn continue.
+func (p *Pool) Rotate(addr string, conn *wire.Conn) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	c := p.byAddr[addr]
+	if c == nil || time.Since(c.began) < rotateAfter {
+		return
+	}
+	select {
+	case <-c.dialled:
+		if conn != nil && c.conn == conn && c.peer.Addr != addr {
+			delete(p.byAddr, addr)
+			p.draining.Go(func() { p.drain(c) })
+		}
+	default:
+	}
+}
+
+// drain closes a connection once it is idle, the client has switched to another
+// cluster, or the pool is closed.
+func (p *Pool) drain(c *peerConn) {
+	defer c.hangUp()
+	for p.self().ClusterID == c.peer.ClusterID {
+		before, inFlight := c.conn.Activity()
+		select {
+		case <-time.After(drainIdle):
+		case <-p.ctx.Done():
+			return
+		}
+		if after, _ := c.conn.Activity(); inFlight == 0 && after == before {
+			return
+		}
+	}
+}
+
 // Drop ends the connection to addr and the calls on it, whose outcome is then
 // unknown. The next call dials anew.
 func (p *Pool) Drop(addr string) {
@@ -215,4 +262,5 @@ func (p *Pool) Close() {
 	for _, c := range all {
 		c.hangUp()
 	}
+	p.draining.Wait()
 }

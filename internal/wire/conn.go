@@ -227,6 +227,13 @@ func (c *Conn) failCalls() {
 	}
 }
 
+// Activity returns how many calls were ever started, and how many are in flight.
+func (c *Conn) Activity() (started uint64, inFlight int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.stream, len(c.calls)
+}
+
 // Done is closed when the connection has ended.
 func (c *Conn) Done() <-chan struct{} { return c.ended }
 
