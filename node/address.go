@@ -119,13 +119,14 @@ const manyPlaces = 1 << 10
 
 // meet looks for the other members wherever one may be, and wherever those that
 // answer know of another one.
-func (m *membership) meet() {
-	ctx, cancel := context.WithTimeout(m.ctx, surveyTimeout)
+func (m *membership) meet(timeout time.Duration) {
+	ctx, cancel := context.WithTimeout(m.ctx, timeout)
 	defer cancel()
 	var visits sync.WaitGroup
 	var mu sync.Mutex
-	seen := map[string]bool{m.node.Addr(): true}
-	listed := "" // where the configuration has this node
+	// After a restart the node also visits its own advertised address: a name may
+	// point to another host by now.
+	seen := map[string]bool{m.node.Addr(): m.isCleared()}
 	var visit func(addrs []string)
 	visit = func(addrs []string) {
 		mu.Lock()
@@ -137,19 +138,17 @@ func (m *membership) meet() {
 			seen[addr] = true
 			visits.Go(func() {
 				who, err := m.lookAt(ctx, addr)
+				var refused *wire.Refused
 				switch {
+				case errors.As(err, &refused):
+					m.succeeded(refused.Peer)
 				case err != nil:
-				case addr == listed && m.copied(who):
+				case m.copied(who) && m.yieldsTo(who, addr):
 					m.node.fail(fmt.Errorf("at %s %w", addr, errCopied))
 				default:
 					visit(who.Places)
 				}
 			})
-		}
-	}
-	for _, s := range m.node.latest().Servers {
-		if s.ID == m.node.identity().serverID() {
-			listed = string(s.Address)
 		}
 	}
 	visit(append(m.places(), m.cfg.addrs()...))
@@ -168,11 +167,11 @@ func (m *membership) lookAt(ctx context.Context, addr string) (*wire.Identity, e
 		return nil, err
 	}
 	who := &wire.Identity{}
-	if err := conn.Ask(ctx, wire.OpIdentify, 0, nil, who); err != nil {
+	if err := conn.Ask(ctx, wire.OpIdentify, 0, wire.Identify{KnownMoves: m.knownMoves()}, who); err != nil {
 		return nil, err
 	}
 	m.contacts.heard(peer)
-	return who, nil
+	return who, m.learnMoves(who.KnownMoves)
 }
 
 // errCopied is why a node stops whose data another process uses, too.
@@ -218,7 +217,7 @@ func (m *membership) announce() {
 	for known := false; m.ctx.Err() == nil; pause(m.ctx, bootstrapPoll) {
 		if silence := m.node.silence(); silence < 0 || silence >= compareInterval {
 			known = false
-			m.meet()
+			m.meet(surveyTimeout)
 			continue
 		}
 		if known {

@@ -92,12 +92,17 @@ func (m *membership) tryToEnter(complete *time.Time) error {
 	place := m.place()
 	switch {
 	case place < 0:
-		return fmt.Errorf("none of the listed nodes has a cluster yet that this one could join")
+		return m.errUnlisted()
 	case missing != nil:
 		*complete = time.Time{}
 		return fmt.Errorf("the cluster is not bootstrapped: %w", missing)
 	case complete.IsZero():
 		*complete = time.Now()
+	}
+	if m.inits.Load() > 0 {
+		place = 0 // the other nodes may never take their turn
+	} else if m.cfg.ManualBootstrap {
+		return errAwaitsInit
 	}
 	if wait := m.cfg.raftTimeout() + bootstrapTimeouts*m.cfg.ElectionTimeout; time.Since(*complete) < wait+time.Duration(place)*bootstrapTurn {
 		return fmt.Errorf("all listed nodes are there and empty: they bootstrap a cluster unless one that had them calls within %v", wait)
@@ -106,6 +111,18 @@ func (m *membership) tryToEnter(complete *time.Time) error {
 		return fmt.Errorf("the cluster is not bootstrapped: %w", err)
 	}
 	return nil
+}
+
+// errUnlisted explains why a node that is not among its peers has no cluster. An
+// ID mismatch is not a configuration error: a new node may join an existing cluster
+// at the address of a listed one.
+func (m *membership) errUnlisted() error {
+	for _, p := range m.cfg.Peers {
+		if p.Addr == m.node.Addr() || strings.EqualFold(p.ID, m.cfg.ID) {
+			return fmt.Errorf("this node's id is %q, but the peer list has %q at %s: correct the id or the list (ids are case-sensitive)", m.cfg.ID, p.ID, p.Addr)
+		}
+	}
+	return fmt.Errorf("%q is not in the peer list, and none of the listed nodes has a cluster yet that it could join", m.cfg.ID)
 }
 
 // askDoors asks the cluster that counts on this node to let it in.
@@ -136,11 +153,16 @@ func (m *membership) askNamed() ([]*wire.Identity, error) {
 		return m.ask(wire.OpIdentify, nil)
 	}
 	m.joins.Store(true)
-	who, err := m.lookAt(m.ctx, m.cfg.Join)
-	if err != nil {
-		return nil, err
+	var named []*wire.Identity
+	var unreachable error
+	for _, addr := range m.cfg.addrs() {
+		if who, err := m.lookAt(m.ctx, addr); err != nil {
+			unreachable = err
+		} else {
+			named = append(named, who)
+		}
 	}
-	return []*wire.Identity{who}, errors.New("it has no cluster yet")
+	return named, cmp.Or(unreachable, errors.New("it has no cluster yet"))
 }
 
 // place is where this node is in the order of the listed ids, -1 if it is not
@@ -179,8 +201,13 @@ func (m *membership) listHash() string {
 // cluster or to let it in.
 func (m *membership) introduction() *wire.Identity {
 	i := m.node.identity()
-	return &wire.Identity{ID: i.ID, Incarnation: i.Incarnation, Process: m.process, Addr: m.node.Addr(), ClusterID: i.ClusterID,
-		Version: fsm.FormatVersion, List: m.listHash(), Alone: m.alone(), Promise: i.Promise, Places: m.places()}
+	who := &wire.Identity{ID: i.ID, Incarnation: i.Incarnation, Process: m.process, Addr: m.node.Addr(), ClusterID: i.ClusterID,
+		Version: fsm.NewestVersion, List: m.listHash(), Alone: m.alone(), Promise: i.Promise, Places: m.places(),
+		Moves: m.moves.get().History, KnownMoves: m.knownMoves()}
+	if m.listedAddr() == who.Addr {
+		who.ListedIndex = m.node.lastIndex()
+	}
+	return who
 }
 
 // ask asks all listed nodes at once who they are, this one included, at the addresses
@@ -234,7 +261,7 @@ func (m *membership) objection(p Peer, who *wire.Identity) error {
 // tryBootstrap makes one attempt to bootstrap the cluster, or to complete what another one
 // began. All listed nodes have answered.
 func (m *membership) tryBootstrap(listed []*wire.Identity) error {
-	attempt := &wire.Attempt{Number: bootstrap.Number{Round: 1, By: m.process}, List: m.listHash()}
+	attempt := &wire.Attempt{Number: bootstrap.Number{Round: 1, By: m.process}, List: m.listHash(), Requested: m.inits.Load() > 0}
 	for _, who := range listed {
 		attempt.Number.Round = max(attempt.Number.Round, who.Promise.To.Round+1)
 	}
@@ -242,7 +269,7 @@ func (m *membership) tryBootstrap(listed []*wire.Identity) error {
 	if err != nil {
 		return err
 	}
-	fresh := &bootstrap.Cluster{ID: newToken(), LargestTTL: m.cfg.LargestTTL, EpochBase: epochBase(time.Now()), Version: fsm.FormatVersion}
+	fresh := &bootstrap.Cluster{ID: newToken(), LargestTTL: m.cfg.LargestTTL, EpochBase: epochBase(time.Now()), Version: fsm.NewestVersion}
 	promises := make([]bootstrap.Promise, len(promised))
 	for i, who := range promised {
 		promises[i] = who.Promise
@@ -294,6 +321,9 @@ func (m *membership) promise(a *wire.Attempt) (*wire.Identity, error) {
 		}
 		if m.formerPeer.Load() != nil || len(i.Doors) > 0 {
 			return fmt.Errorf("%s has lost its data, and a cluster that runs counts on it: it joins that one anew", i.ID)
+		}
+		if m.cfg.ManualBootstrap && !a.Requested {
+			return errAwaitsInit
 		}
 		i.Promise, err = i.Promise.Give(a.Number, a.List)
 		return err

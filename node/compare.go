@@ -17,7 +17,7 @@ const compareInterval = time.Second
 // stateAt answers another node that compares states.
 func (n *Node) stateAt(index uint64) *wire.State {
 	applied, checksum := n.machine.Checksum()
-	s := &wire.State{Applied: applied, Index: applied, Checksum: checksum, Version: Version}
+	s := &wire.State{Applied: applied, Index: applied, Checksum: checksum, Version: BuildVersion(), KnownMoves: n.membership.knownMoves()}
 	if at, ok := n.machine.ChecksumAt(index); ok {
 		s.Index, s.Checksum = index, at
 	}
@@ -63,9 +63,9 @@ func (n *Node) poll() (same, differ int, leaderDiffers bool) {
 			continue
 		}
 		asked.Go(func() {
-			equal, known := n.compareWith(ctx, s)
+			equal, known, err := n.compareWith(ctx, s)
 			if peer := n.figures.peer(id); n.ctx.Err() == nil {
-				peer.outage.note(n.log, n.cfg.Clock.Now(), peer.seen.Load() == nil, id, "unreachable", "addr", string(s.Address))
+				peer.outage.note(n.log, n.cfg.Clock.Now(), peer.seen.Load() == nil, id, "unreachable", "addr", string(s.Address), "error", err)
 			}
 			mu.Lock()
 			defer mu.Unlock()
@@ -84,23 +84,23 @@ func (n *Node) poll() (same, differ int, leaderDiffers bool) {
 	return same, differ, leaderDiffers
 }
 
-func (n *Node) compareWith(ctx context.Context, s raft.Server) (equal, known bool) {
+func (n *Node) compareWith(ctx context.Context, s raft.Server) (equal, known bool, err error) {
 	id, _ := splitServerID(s.ID)
 	figures := n.figures.peer(id)
 	conn, peer, err := n.conns.Get(ctx, string(s.Address))
 	if err != nil {
 		figures.answered(nil, err, 0)
-		return false, false
+		return false, false, err
 	}
 	index, _ := n.machine.Checksum()
 	var theirs wire.State
 	committed, asked := n.raft.Load().CommitIndex(), time.Now()
 	err = conn.Ask(ctx, wire.OpState, 0, index, &theirs)
 	figures.answered(&peerSeen{theirs.Version, committed - min(committed, theirs.Applied)}, err, time.Since(asked))
-	if err != nil {
-		return false, false
+	if err != nil || n.membership.learnMoves(theirs.KnownMoves) != nil {
+		return false, false, err
 	}
 	n.membership.contacts.heard(peer)
 	ours, known := n.machine.ChecksumAt(theirs.Index)
-	return ours == theirs.Checksum, known && theirs.Index > 0
+	return ours == theirs.Checksum, known && theirs.Index > 0, nil
 }

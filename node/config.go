@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/http"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -37,10 +38,19 @@ type Config struct {
 	// if it ever lost its data.
 	Peers []Peer
 	// Join is the HOST:PORT of any member of the cluster to join, in place of
-	// Peers.
+	// Peers. Several addresses are separated by commas.
 	Join string
 	// Nonvoter makes a joining node follow without counting for the quorum.
 	Nonvoter bool
+	// ManualBootstrap makes empty nodes wait for [Node.Init] instead of creating a
+	// cluster automatically. They still join an existing cluster automatically.
+	// Set it in production: otherwise nodes that all start without their data
+	// create a second cluster, which grants keys that are still held.
+	ManualBootstrap bool
+	// AbandonedRestore lets a node start again after [ErrSuperseded], when the
+	// restore was a mistake. It is the ID of the restored cluster, whose nodes and
+	// holders must have stopped permanently. It is needed for one start only.
+	AbandonedRestore string
 
 	// Dir is the folder of the node's data. It is made if it does not exist.
 	Dir string
@@ -75,6 +85,13 @@ type Config struct {
 	// DefaultSnapshotThreshold. Large entries lead to one sooner: the log is
 	// kept to some tens of megabytes.
 	SnapshotThreshold uint64
+	// DiskTimeout is how long one disk operation may take before the node stops: at
+	// least MinDiskTimeout, or 0 for no limit.
+	DiskTimeout time.Duration
+	// MaxKeys is the number of records at which this node, as leader, refuses new
+	// keys with [tenure.ErrQuota]. 0 derives the quota from the process's memory
+	// limit, and -1 disables it.
+	MaxKeys int
 
 	// HistoryBytes limits the ownership history that the node keeps in Dir. Zero is
 	// 64 MiB; a negative value disables history. Without Dir, the node keeps at most
@@ -101,7 +118,7 @@ type Peer struct {
 // addrs are the addresses of nodes that the config names.
 func (c *Config) addrs() []string {
 	if c.Join != "" {
-		return []string{c.Join}
+		return strings.Split(c.Join, ",")
 	}
 	addrs := make([]string, len(c.Peers))
 	for i, p := range c.Peers {
@@ -149,6 +166,12 @@ func (c Config) validate() (Config, error) {
 		return c, &tenure.InvalidError{Field: "election_timeout", Value: c.ElectionTimeout.String(),
 			Bound: fmt.Sprintf("from %v to %v", MinElectionTimeout, MaxElectionTimeout)}
 	}
+	if c.DiskTimeout != 0 && c.DiskTimeout < MinDiskTimeout {
+		return c, &tenure.InvalidError{Field: "disk_timeout", Value: c.DiskTimeout.String(), Bound: fmt.Sprintf("0 or at least %v", MinDiskTimeout)}
+	}
+	if c.MaxKeys < -1 {
+		return c, &tenure.InvalidError{Field: "max_keys", Value: strconv.Itoa(c.MaxKeys), Bound: "positive, 0 (derive from the memory limit) or -1 (no quota)"}
+	}
 	return c, cmp.Or(checkCluster(c), validateLargestTTL(c.LargestTTL))
 }
 
@@ -186,7 +209,12 @@ func checkCluster(c Config) error {
 	case len(c.Peers) > 0 && c.Join != "":
 		return &tenure.InvalidError{Field: "join", Value: fmt.Sprintf("%q", c.Join), Bound: "left out where peers are listed: a node either bootstraps a cluster or joins one"}
 	case c.Join != "":
-		return wire.ValidateAddr("join", c.Join, true)
+		for _, addr := range c.addrs() {
+			if err := wire.ValidateAddr("join", addr, true); err != nil {
+				return err
+			}
+		}
+		return nil
 	}
 	ids, addrs := make(map[string]bool), make(map[string]bool)
 	for _, p := range c.Peers {

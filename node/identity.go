@@ -35,6 +35,8 @@ type identity struct {
 	// for. Until then it asks again at every start, and never after.
 	Admitted bool `json:"admitted,omitempty"`
 	Removed  bool `json:"removed,omitempty"` // from the cluster, for good
+	// SupersededBy is the restored cluster that replaced this node's cluster.
+	SupersededBy string `json:"superseded_by,omitempty"`
 	// Doors are addresses of members of a cluster that counts on this node: it let it in, or
 	// had it before its folder was emptied. The node bootstraps no other one.
 	Doors []string `json:"doors,omitempty"`
@@ -89,7 +91,7 @@ func loadIdentity(stable raft.StableStore, id string) (identity, error) {
 // zero value.
 func readIdentity(stable raft.StableStore) (i identity, err error) {
 	value, err := stable.Get(identityKey)
-	if err != nil && err.Error() == "not found" { // as hashicorp/raft has a store say it
+	if isNotFound(err) {
 		return i, nil
 	}
 	if err == nil {
@@ -100,6 +102,9 @@ func readIdentity(stable raft.StableStore) (i identity, err error) {
 	}
 	return i, nil
 }
+
+// isNotFound recognises a missing key by its text, as hashicorp/raft does.
+func isNotFound(err error) bool { return err != nil && err.Error() == "not found" }
 
 func (i identity) save(stable raft.StableStore) error {
 	value, err := json.Marshal(i)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"example.com/tenure/internal/outcome"
@@ -35,7 +36,7 @@ func (m *membership) seekAdmission() {
 // admitters are the addresses at which this node may ask to be let in: those that it
 // was given, and those of the members that it knows by now.
 func (m *membership) admitters() (found []string) {
-	addrs := []string{m.cfg.Join}
+	addrs := strings.Split(m.cfg.Join, ",")
 	for _, p := range m.cfg.Peers {
 		if p.ID != m.cfg.ID {
 			addrs = append(addrs, p.Addr)

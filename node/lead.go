@@ -9,6 +9,10 @@ import (
 
 // follow starts a sequencer whenever the node leads, until ctx ends.
 func (n *Node) follow(ctx context.Context, r *raft.Raft) {
+	select {
+	case <-n.membership.cleared: // a sole voter is elected without any Raft stream
+	case <-ctx.Done():
+	}
 	look := time.NewTicker(n.cfg.ElectionTimeout) // should a change go unnoticed
 	defer look.Stop()
 	for {

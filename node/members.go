@@ -152,7 +152,7 @@ func (n *Node) listed(c raft.Configuration) []tenure.Member {
 		m := &members[i]
 		*m = tenure.Member{ID: id, Incarnation: incarnation, Addr: string(s.Address), Voter: s.Suffrage == raft.Voter, Leader: id == leader}
 		if id == n.cfg.ID {
-			m.Reachable, m.Version = true, Version
+			m.Reachable, m.Version = true, BuildVersion()
 		} else if peer := n.figures.peer(id).seen.Load(); peer != nil {
 			m.Reachable, m.Version, m.Behind = true, peer.version, peer.behind
 		}
@@ -277,7 +277,7 @@ func (n *Node) alter(ctx context.Context, change func(raft.Configuration) (raft.
 // which nobody may wait for.
 func await(ctx context.Context, n *Node, f raft.IndexFuture) error {
 	done := make(chan error, 1)
-	if !n.proposals.start(func() { done <- f.Error() }) {
+	if !n.proposals.start(func() { done <- n.awaitFuture(f) }) {
 		return ErrClosed
 	}
 	select {

@@ -19,7 +19,7 @@ import (
 //   - bootstrap.go creates a cluster.
 //   - join.go asks an existing cluster for admission, and admit.go is the leader's side.
 //   - address.go finds members whose address changed.
-//   - removed.go and restored.go stop a node that must no longer run.
+//   - moved.go, removed.go and restored.go stop a node that must no longer run.
 type membership struct {
 	node       memberNode
 	cfg        *Config
@@ -33,9 +33,12 @@ type membership struct {
 	opened   chan struct{} // closed once the port is open and conns is set
 	conns    *route.Pool
 	contacts contacts
+	moves    *moveStore
+	cleared  chan struct{} // closed once the node may exchange Raft traffic; see survey
 
-	waiting waiting     // why the node cannot serve yet
-	joins   atomic.Bool // the node has asked for admission
+	waiting waiting      // why the node cannot serve yet
+	joins   atomic.Bool  // the node has asked for admission
+	inits   atomic.Int32 // calls of Node.Init in progress
 	// formerPeer is the last peer that looked for the data this node had before
 	// its directory was emptied, or nil. See identity.Doors.
 	formerPeer atomic.Pointer[wire.Hello]
@@ -56,6 +59,8 @@ type memberNode interface {
 	leads() bool
 	silence() time.Duration
 	latest() raft.Configuration
+	lastIndex() uint64
+	disconnect(selected func(peer wire.Hello) bool)
 
 	// Requests that are forwarded to the leader.
 	members(ctx context.Context, hops int) ([]tenure.Member, error)
@@ -66,8 +71,16 @@ type memberNode interface {
 	alter(ctx context.Context, change func(raft.Configuration) (raft.IndexFuture, error)) error
 }
 
-func newMembership(n *Node) *membership {
-	return &membership{
+// newMembership fails if the node's data directory must not be used.
+func newMembership(n *Node) (*membership, error) {
+	stored, err := openMoveStore(n.guard.ForNode().Stable)
+	if err != nil {
+		return nil, err
+	}
+	if stored.isStale(n.identity().serverID(), stored.get().History) {
+		return nil, ErrStaleCopy
+	}
+	m := &membership{
 		node:       n,
 		cfg:        &n.cfg,
 		log:        n.log,
@@ -77,7 +90,10 @@ func newMembership(n *Node) *membership {
 		started:    n.started,
 		process:    newToken(),
 		opened:     make(chan struct{}),
+		moves:      stored,
+		cleared:    make(chan struct{}),
 	}
+	return m, m.checkSuperseded()
 }
 
 // listening reports that the node's port is open.
@@ -91,13 +107,20 @@ func (m *membership) listening(conns *route.Pool) {
 func (m *membership) start(ctx context.Context) error {
 	i := m.node.identity()
 	if i.ClusterID == "" {
+		close(m.cleared)
 		m.background.start(m.enter)
 		return nil
 	}
 	if err := m.checkCopied(ctx, i.Addr); err != nil {
 		return err
 	}
+	if err := context.Cause(m.ctx); err != nil { // a peer reported that this is a stale copy
+		return err
+	}
 	if err := m.checkRestoredTwice(ctx); err != nil {
+		return err
+	}
+	if err := m.recordOwnMove(); err != nil {
 		return err
 	}
 	if !i.Promise.Stands && !i.Admitted {
@@ -109,5 +132,6 @@ func (m *membership) start(ctx context.Context) error {
 	if m.alone() && len(m.node.latest().Servers) > 1 {
 		return errAlone(m.cfg.ID)
 	}
+	m.background.start(m.survey)
 	return nil
 }

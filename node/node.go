@@ -20,9 +20,11 @@ import (
 	"example.com/tenure/internal/logqueue"
 	"example.com/tenure/internal/machine"
 	"example.com/tenure/internal/owners"
+	"example.com/tenure/internal/quota"
 	"example.com/tenure/internal/route"
 	"example.com/tenure/internal/watch"
 	"example.com/tenure/internal/wire"
+	"example.com/tenure/node/internal/migrate"
 	"example.com/tenure/node/internal/port"
 	"example.com/tenure/node/internal/storage"
 )
@@ -56,6 +58,7 @@ type Node struct {
 	router     *route.Router
 	ring       *watch.Ring
 	feeds      feeds
+	quota      quota.Quota
 	machine    *machine.Machine
 	raft       atomic.Pointer[raft.Raft]
 	transport  *port.Transport
@@ -110,6 +113,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 		memory:   budget.New(clientMemory, clientPool),
 		reads:    make(chan struct{}, mostReads),
 		listings: make(chan struct{}, mostListings),
+		quota:    quota.New(cfg.MaxKeys),
 		changing: storage.NewTurn(),
 	}
 	n.ctx, n.stop = context.WithCancelCause(context.Background())
@@ -141,6 +145,7 @@ func (n *Node) open(ctx context.Context) error {
 			r := n.raft.Load()
 			return r != nil && r.State() == raft.Leader && n.voters() > 1
 		},
+		FailAfter:  n.cfg.DiskTimeout,
 		StallAfter: 2 * n.cfg.ElectionTimeout,
 		Logger:     n.log,
 	})
@@ -151,7 +156,9 @@ func (n *Node) open(ctx context.Context) error {
 		return err
 	}
 	n.machine = machine.New(machine.Config{Clock: n.cfg.Clock, StoredAt: n.guard.StoredAt, Fail: n.fail, Ring: n.ring})
-	n.membership = newMembership(n)
+	if n.membership, err = newMembership(n); err != nil {
+		return fmt.Errorf("%s: %w", n.guard.ForNode().Name, err)
+	}
 	if err := n.listen(); err != nil {
 		return err
 	}
@@ -459,7 +466,7 @@ func TCP() Network { return wire.TCP() }
 
 // DiskStorage returns the storage in a folder, which is made if it is not there. A
 // write of the log is one sync.
-func DiskStorage(dir string) Storage { return storage.Disk(dir) }
+func DiskStorage(dir string) Storage { return migrate.Disk(dir) }
 
 // MemoryStorage returns a storage that lives as long as the process: a node
 // that is closed and opened again with it finds what it had. It is for tests,

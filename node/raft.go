@@ -8,6 +8,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"example.com/tenure/internal/wire"
 	"example.com/tenure/node/internal/port"
 	"example.com/tenure/node/internal/storage"
 )
@@ -159,3 +160,17 @@ func (n *Node) takePart() error {
 		pause(n.ctx, bootstrapPoll)
 	}
 }
+
+func (n *Node) participates() bool { return n.raft.Load() != nil }
+
+func (n *Node) leads() bool { return n.sequencer.Load() != nil }
+
+func (n *Node) lastIndex() uint64 {
+	if r := n.raft.Load(); r != nil {
+		return r.LastIndex()
+	}
+	return 0
+}
+
+// disconnect closes the Raft streams with the selected peers.
+func (n *Node) disconnect(selected func(peer wire.Hello) bool) { n.port.Disconnect(selected) }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"sync"
-	"syscall"
 	"time"
 
 	"example.com/tenure/internal/wire"
@@ -63,7 +62,7 @@ func (m *membership) lookBeside(ctx context.Context, self identity, others *sync
 			case answered && refused.Code == wire.CodeOtherCluster && !slices.Contains(self.Predecessors, refused.Peer.ClusterID) && // an old node gives way itself
 				slices.ContainsFunc(self.Predecessors, func(cluster string) bool { return slices.Contains(refused.Peer.Predecessors, cluster) }):
 				others.Store(addr, &refused.Peer)
-			case answered || err == nil || errors.Is(err, syscall.ECONNREFUSED):
+			case answered || err == nil || wire.IsRefused(err):
 				others.Delete(addr)
 			}
 		})
@@ -71,13 +70,40 @@ func (m *membership) lookBeside(ctx context.Context, self identity, others *sync
 	visits.Wait()
 }
 
-// succeeded stops this node if the one that it found at a member's address belongs
-// to a cluster that was restored from a backup of this one, which was declared to be
-// gone then: both would grant. Nothing is written, so if the restore was the mistake,
-// the node starts again once the other cluster is stopped.
+// ErrSuperseded is the error of a node that has met a cluster restored from a
+// backup of its own. It does not start again unless [Config.AbandonedRestore]
+// names that cluster.
+var ErrSuperseded = errors.New("this node's cluster was superseded by a restore")
+
+func (i identity) supersededError() error {
+	return fmt.Errorf("%w: cluster %s was restored from a backup of this node's cluster %s, and only one may run; "+
+		"empty the data directory to join the restored cluster, or stop that cluster permanently and start this node with --abandoned-restore %[2]s (Config.AbandonedRestore)",
+		ErrSuperseded, i.SupersededBy, i.ClusterID)
+}
+
+// succeeded stops this node, also across restarts, if the peer at a member's
+// address belongs to a cluster restored from a backup of this one. Both clusters
+// would grant the same keys.
 func (m *membership) succeeded(peer wire.Hello) {
-	if cluster := m.node.identity().ClusterID; slices.Contains(peer.Predecessors, cluster) {
-		m.node.fail(fmt.Errorf("cluster %s was restored from a backup of this node's cluster %s, and %s belongs to it: "+
-			"of the two only one may run; to let this node join the new one, empty its data folder", peer.ClusterID, cluster, peer.NodeID))
+	self := m.node.identity()
+	if !slices.Contains(peer.Predecessors, self.ClusterID) {
+		return
+	}
+	self.SupersededBy = peer.ClusterID
+	err := m.node.changeIdentity(func(i *identity) error { i.SupersededBy = peer.ClusterID; return nil })
+	m.node.fail(errors.Join(self.supersededError(), err))
+}
+
+// checkSuperseded refuses to start a superseded node, unless the operator has
+// abandoned the restored cluster.
+func (m *membership) checkSuperseded() error {
+	switch self := m.node.identity(); self.SupersededBy {
+	case "":
+		return nil
+	case m.cfg.AbandonedRestore:
+		m.log.Warn("resuming after an abandoned restore", "abandoned_cluster", self.SupersededBy)
+		return m.node.changeIdentity(func(i *identity) error { i.SupersededBy = ""; return nil })
+	default:
+		return self.supersededError()
 	}
 }

@@ -88,7 +88,8 @@ func (n *Node) turnedAway(r *wire.Refused) {
 func (n *Node) hello() wire.Hello {
 	i := n.identity()
 	hasRun := len(i.Predecessors) > 0 && (i.Addr != restoredAddr || n.raft.Load() != nil)
-	return wire.Hello{ClusterID: i.ClusterID, Predecessors: i.Predecessors, HasRun: hasRun, NodeID: i.ID, Incarnation: i.Incarnation, FormatVersion: fsm.FormatVersion}
+	return wire.Hello{ClusterID: i.ClusterID, Predecessors: i.Predecessors, HasRun: hasRun, NodeID: i.ID, Incarnation: i.Incarnation,
+		Moves: n.membership.moves.get().History, FormatVersion: fsm.NewestVersion}
 }
 
 // serveConn serves one connection of the framed protocol.
@@ -106,9 +107,11 @@ func (n *Node) serveConn(conn net.Conn, peer wire.Hello) {
 // openTransport starts Raft's side of the port.
 func (n *Node) openTransport() *port.Transport {
 	return n.port.NewTransport(port.TransportConfig{
-		Timeout:  n.cfg.raftTimeout(),
-		Find:     n.membership.find,
-		AnyVoter: n.anyVoter,
+		Timeout:   n.cfg.raftTimeout(),
+		Find:      n.membership.find,
+		Cleared:   n.membership.cleared,
+		CheckPeer: n.membership.checkStream,
+		AnyVoter:  n.anyVoter,
 		Needs: func(server raft.ServerID, term uint64) bool {
 			r := n.raft.Load()
 			return r != nil && r.State() == raft.Leader && r.CurrentTerm() == term && n.isMember(server)
@@ -131,10 +134,6 @@ func (n *Node) openTransport() *port.Transport {
 	})
 }
 
-func (n *Node) participates() bool { return n.raft.Load() != nil }
-
-func (n *Node) leads() bool { return n.sequencer.Load() != nil }
-
 // servePeer handles the operations that only nodes send to each other.
 func (n *Node) servePeer(req *wire.Request) {
 	switch req.Op {
@@ -143,7 +142,10 @@ func (n *Node) servePeer(req *wire.Request) {
 	case wire.OpAges:
 		serve(n, req, func(_ context.Context, from uint32) (any, error) { return n.agesFor(from), nil })
 	case wire.OpIdentify:
-		serve(n, req, func(context.Context, struct{}) (any, error) { return n.membership.introduction(), nil })
+		serve(n, req, func(_ context.Context, ask wire.Identify) (any, error) {
+			err := n.membership.learnMoves(ask.KnownMoves)
+			return n.membership.introduction(), err
+		})
 	case wire.OpPromise:
 		serve(n, req, func(_ context.Context, ask wire.Attempt) (any, error) { return n.membership.promise(&ask) })
 	case wire.OpBootstrap:

@@ -11,7 +11,7 @@ import (
 // anyone.
 func (n *Node) Status() tenure.Status {
 	i := n.identity()
-	s := tenure.Status{ID: i.ID, Incarnation: i.Incarnation, ClusterID: i.ClusterID, Addr: n.Addr(), Version: Version, Role: n.role()}
+	s := tenure.Status{ID: i.ID, Incarnation: i.Incarnation, ClusterID: i.ClusterID, Addr: n.Addr(), Version: BuildVersion(), Role: n.role()}
 	if err := n.Err(); err != nil {
 		s.Err = err.Error()
 	} else if err := n.Ready(); err != nil {
@@ -20,6 +20,8 @@ func (n *Node) Status() tenure.Status {
 	s.AppliedIndex, s.Checksum = n.machine.Checksum()
 	_, s.LargestTTL = n.machine.Cluster()
 	s.Records, s.Held = n.machine.Len()
+	s.FormatVersion, s.KeyQuota = n.machine.Version(), n.quota.Limit(n.machine.Size())
+	_, s.Floor = n.machine.Floor()
 	if seq := n.sequencer.Load(); seq != nil {
 		s.Waiting = seq.Waiting()
 	}

@@ -4,12 +4,15 @@ import (
 	"cmp"
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
 	"net"
 	"strings"
 	"time"
 	"unicode"
+
+	"example.com/tenure/internal/moves"
 )
 
 // The versions of this protocol that this program speaks. Two ends speak the
@@ -63,6 +66,8 @@ type Hello struct {
 	Addr         string   `json:",omitzero"` // the advertised address, "" for a client
 	// HasRun says, of a node of a restored cluster, that this may have granted something.
 	HasRun bool `json:",omitzero"`
+	// Moves is the history of a node's data directory.
+	Moves moves.History `json:",omitempty"`
 	// FormatVersion is the newest version of a log entry that this end knows.
 	FormatVersion uint64
 	// ProtocolVersion is the newest that this end speaks. Encoding sets it.
@@ -115,6 +120,9 @@ func readHello(from io.Reader) (Hello, *Refused, error) {
 	if _, err := io.ReadFull(from, body); err != nil {
 		return Hello{}, nil, err
 	}
+	if isLegacyHello(body) {
+		return Hello{}, nil, ErrLegacyHello
+	}
 	var g greeting
 	if err := DecodeMessage(body, &g); err != nil {
 		return Hello{}, nil, fmt.Errorf("%w: hello: %w", ErrProtocol, err)
@@ -150,6 +158,8 @@ func greet(conn net.Conn, self Hello) (Hello, error) {
 	}
 	peer, refused, err := readHello(conn)
 	switch {
+	case errors.Is(err, io.EOF):
+		return Hello{}, fmt.Errorf("connection closed during the hello (if the peer runs release 68f3dd0, upgrade it): %w", err)
 	case err != nil:
 		return Hello{}, fmt.Errorf("answer to the hello: %w", err)
 	case refused != nil:

@@ -10,6 +10,7 @@ import (
 
 	"example.com/tenure"
 	"example.com/tenure/internal/bootstrap"
+	"example.com/tenure/internal/moves"
 )
 
 // The operations of the API, with what each takes and answers: a value in JSON,
@@ -24,7 +25,7 @@ const (
 	OpTransfer                  // a node's id (string), "" for any; nothing
 	OpMembers                   // nothing; []tenure.Member
 	OpState                     // an index (uint64); State
-	OpIdentify                  // nothing; Identity
+	OpIdentify                  // Identify; Identity
 	OpPromise                   // Attempt; the Identity, once the promise is on the disk
 	OpBootstrap                 // Bootstrap; nothing
 	OpAges                      // where a page begins (uint32), 0 at first; Ages
@@ -33,6 +34,7 @@ const (
 	OpList                      // tenure.Listing; AppendPage
 	OpFollow                    // Follow; AppendFollowed
 	OpSilence                   // a server's id in Raft (string); for how long the node has not heard of it (time.Duration)
+	OpPrune                     // tenure.PruneRequest; tenure.PruneResult
 )
 
 // FlagForwarded marks a request that a node passes on. It is never passed on
@@ -45,6 +47,11 @@ type Follow struct {
 	Options tenure.WatchOptions
 	ID      string // from the answer before
 	Next    uint64 // likewise
+}
+
+// Identify asks a node for its [Identity].
+type Identify struct {
+	KnownMoves moves.Latest `json:",omitempty"`
 }
 
 // Identity is what a node says of itself to one that wants to bootstrap a cluster
@@ -60,12 +67,20 @@ type Identity struct {
 	Alone       bool   // it lists nobody but itself
 	Promise     bootstrap.Promise
 	Places      []string // where the other members may be
+
+	Moves      moves.History `json:",omitempty"` // of its data directory
+	KnownMoves moves.Latest  `json:",omitempty"`
+	// ListedIndex is the node's last log index if its own configuration lists it
+	// at Addr, and 0 otherwise.
+	ListedIndex uint64 `json:",omitempty"`
 }
 
 // Attempt asks a node to promise itself to an attempt of the nodes in a list.
 type Attempt struct {
 	Number bootstrap.Number
 	List   string
+	// Requested marks an attempt that an operator started with init.
+	Requested bool `json:",omitempty"`
 }
 
 // Bootstrap asks a node to accept a cluster under an attempt's number, or tells
@@ -101,6 +116,8 @@ type State struct {
 	Index    uint64 // that Checksum belongs to
 	Checksum uint64
 	Version  string // of the program
+
+	KnownMoves moves.Latest `json:",omitempty"`
 }
 
 // maxMessage is how many bytes a message in JSON may have. Few bytes can stand

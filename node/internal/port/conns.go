@@ -8,6 +8,7 @@ import (
 
 	"example.com/tenure"
 	"example.com/tenure/auth"
+	"example.com/tenure/internal/wire"
 )
 
 // conns are the open connections of a port, accepted and dialled.
@@ -49,7 +50,8 @@ type conn struct {
 	stream *streams  // whose stream of Raft's it is, or nil
 	from   string    // for an accepted stream, the peer's advertised address
 
-	out atomic.Bool // it made room with requests under way
+	peer atomic.Pointer[wire.Hello] // the other end of a Raft stream, or nil
+	out  atomic.Bool                // it made room with requests under way
 }
 
 // add takes a connection in, or closes it and returns nil if all are closed.

@@ -3,6 +3,7 @@ package port
 import (
 	"cmp"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -271,6 +272,10 @@ func (p *Port) Keep(c net.Conn, keeps bool) {
 // greet answers a hello and hands the connection on.
 func (p *Port) greet(c *conn) {
 	peer, err := wire.ReadHello(c)
+	if errors.Is(err, wire.ErrLegacyHello) {
+		p.config.Logger.Warn("refused a connection", "from", c.RemoteAddr(), "error", err)
+		_ = wire.RefuseLegacy(c, p.self(wire.PurposeAPI).NodeID)
+	}
 	if err != nil {
 		p.config.Logger.Debug("no hello", "from", c.RemoteAddr(), "error", err)
 		_ = c.Close()
@@ -317,6 +322,9 @@ func (p *Port) judge(self, peer wire.Hello, streams *streams, c *conn) *wire.Ref
 	case peer.Purpose == wire.PurposeRaft && streams == nil:
 		return &wire.Refused{Code: wire.CodeNotMember, Peer: peer, Message: "this node does not take part in Raft yet"}
 	case peer.Purpose == wire.PurposeRaft:
+		if err := streams.admit(c, peer); err != nil {
+			return &wire.Refused{Code: wire.CodeOtherNode, Peer: peer, Message: err.Error()}
+		}
 		return nil
 	case peer.NodeID == "" && self.ClusterID != "" && !p.config.Ready():
 		return &wire.Refused{Code: wire.CodeNotMember, Peer: peer, Message: "this node does not take part in its cluster yet"}

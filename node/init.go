@@ -1,0 +1,50 @@
+package node
+
+import (
+	"context"
+	"errors"
+
+	"example.com/tenure"
+	"example.com/tenure/internal/outcome"
+)
+
+var errAwaitsInit = errors.New("all listed nodes are empty and bootstrap is manual: run 'tenure init' (Node.Init) to create a new cluster; " +
+	"if a cluster existed before, check the data directories and volume mounts instead")
+
+// An InitResult describes the node's cluster after [Node.Init].
+type InitResult struct {
+	ClusterID string
+	// Created is false if the cluster existed before the call.
+	Created bool
+}
+
+// Init creates a cluster from the nodes in [Config.Peers], which must all be
+// running and empty. Call it on any one of them; see [Config.ManualBootstrap].
+// It blocks until this node is ready. If the cluster already exists, Init changes
+// nothing, so it is safe to retry.
+//
+// Call Init on an operator's request, never at every start. After the loss of all
+// data, first stop all holders or wait for the old cluster's largest TTL: the new
+// cluster knows nothing of their leases.
+//
+// If ctx ends first, the [*tenure.UnavailableError] says what the node was waiting
+// for. An attempt in progress may still succeed, but Init starts no further one.
+// An empty node that is not in Peers returns an [*tenure.InvalidError].
+func (n *Node) Init(ctx context.Context) (InitResult, error) {
+	if n.Err() != nil {
+		return InitResult{}, n.Ready()
+	}
+	if id := n.identity().ClusterID; id != "" {
+		return InitResult{ClusterID: id}, nil
+	}
+	if n.membership.place() < 0 {
+		return InitResult{}, &tenure.InvalidError{Field: "node", Value: n.cfg.ID, Bound: "one of the listed peers, because other nodes can only join: " + n.membership.waiting.get()}
+	}
+	n.membership.inits.Add(1)
+	defer n.membership.inits.Add(-1)
+	if err := n.WaitReady(ctx); err != nil {
+		return InitResult{}, &tenure.UnavailableError{MaybeApplied: true, Reason: "init did not complete: " + outcome.Reason(err), Err: ctx.Err()}
+	}
+	i := n.identity()
+	return InitResult{ClusterID: i.ClusterID, Created: i.Promise.Stands}, nil
+}

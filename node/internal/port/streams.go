@@ -1,0 +1,179 @@
+package port
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"example.com/tenure/internal/wire"
+)
+
+// streams is the raft.StreamLayer of a port: what it accepts and dials has
+// exchanged hellos, and is of this cluster.
+type streams struct {
+	*handover
+	port   *Port
+	config TransportConfig
+	ctx    context.Context // ends with the streams
+	end    context.CancelFunc
+}
+
+func newStreams(p *Port, config TransportConfig) *streams {
+	s := &streams{handover: newHandover(p.advertise), port: p, config: config}
+	s.ctx, s.end = context.WithCancel(context.Background())
+	return s
+}
+
+func (s *streams) awaitCleared() error {
+	if s.config.Cleared == nil {
+		return nil
+	}
+	select {
+	case <-s.config.Cleared:
+		return nil
+	case <-s.ctx.Done():
+		return net.ErrClosed
+	}
+}
+
+// admit returns why c must not carry Raft traffic with a peer.
+func (s *streams) admit(c *conn, peer wire.Hello) error {
+	if err := s.awaitCleared(); err != nil || s.config.CheckPeer == nil {
+		return err
+	}
+	c.peer.Store(&peer) // before the check, so that a concurrent Disconnect sees it
+	return s.config.CheckPeer(peer)
+}
+
+// Disconnect closes the Raft streams from and to the selected peers.
+func (p *Port) Disconnect(selected func(peer wire.Hello) bool) {
+	p.conns.closeThose(func(c *conn) bool {
+		peer := c.peer.Load()
+		return peer != nil && selected(*peer)
+	})
+}
+
+// give hands an accepted stream to Raft's transport.
+func (s *streams) give(c *conn, peer wire.Hello) {
+	s.port.conns.markStream(c, s, peer.Addr)
+	s.handover.give(c, s.port.config.GreetingTime)
+	if s.ctx.Err() != nil {
+		_ = c.Close() // it may have been marked after Close looked
+	}
+}
+
+// A dialError says that a node could not be reached, or was the wrong one.
+type dialError struct{ error }
+
+// Unwrap returns the cause.
+func (e *dialError) Unwrap() error { return e.error }
+
+// Dial is raft.StreamLayer's, with the id of a server in the place of an address.
+// It connects to the first of the server's addresses at which that server
+// answers. Each has an equal part of the time: at an old one there may be nobody
+// who could refuse.
+func (s *streams) Dial(server raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
+	if err := s.awaitCleared(); err != nil {
+		return nil, &dialError{err}
+	}
+	id, incarnation, addrs := s.config.Find(raft.ServerID(server))
+	err := fmt.Errorf("no address of %s is known", server)
+	for _, addr := range addrs {
+		ctx, cancel := context.WithTimeout(s.ctx, timeout/time.Duration(len(addrs)))
+		c, failed := s.dial(ctx, addr, id, incarnation)
+		cancel()
+		if failed == nil {
+			return &stream{conn: c}, nil
+		}
+		err = failed
+	}
+	return nil, &dialError{err}
+}
+
+// perTimeout is how many bytes a link carries at least within the timeout of a
+// request.
+const perTimeout = 64 << 10
+
+// A stream is a connection for Raft's requests, one after the other. Each gets
+// more time for what it has to carry: Raft gives a vote and 32 entries of many
+// renewals the same, and over a slow link a follower would never catch up.
+type stream struct {
+	*conn
+	timeout  time.Duration
+	deadline time.Time
+}
+
+// SetDeadline is net.Conn's. It begins a request.
+func (s *stream) SetDeadline(t time.Time) error {
+	s.timeout, s.deadline = time.Until(t), t
+	return s.conn.SetDeadline(t)
+}
+
+func (s *stream) Write(p []byte) (int, error) {
+	if !s.deadline.IsZero() {
+		s.deadline = s.deadline.Add(s.timeout * time.Duration(len(p)) / perTimeout)
+		if err := s.conn.SetDeadline(s.deadline); err != nil {
+			return 0, err
+		}
+	}
+	return s.conn.Write(p)
+}
+
+// dial connects to an address and makes sure that it is the node that is meant.
+func (s *streams) dial(ctx context.Context, addr, id, incarnation string) (*conn, error) {
+	nc, err := s.port.config.Network.Dial(ctx, addr)
+	if err != nil {
+		return nil, err
+	}
+	c := s.port.conns.add(nc)
+	if c == nil {
+		return nil, net.ErrClosed
+	}
+	s.port.conns.markStream(c, s, "")
+	hello := s.port.self(wire.PurposeRaft)
+	hello.ExpectID, hello.ExpectIncarnation = id, incarnation
+	peer, err := wire.Greet(ctx, c, hello)
+	if err == nil {
+		err = s.admit(c, peer)
+	}
+	if err != nil {
+		_ = c.Close()
+		var refused *wire.Refused
+		if errors.As(err, &refused) && refused.Code == wire.CodeOtherCluster && s.config.OtherCluster != nil {
+			s.config.OtherCluster(refused.Peer)
+		}
+		return nil, fmt.Errorf("%s: %w", addr, err)
+	}
+	return c, nil
+}
+
+// Close is net.Listener's. It closes all streams, which Raft's transport
+// doesn't do.
+func (s *streams) Close() error {
+	s.end()
+	_ = s.handover.Close()
+	s.port.conns.closeThose(func(c *conn) bool { return c.stream == s })
+	return nil
+}
+
+// closeFrom closes the streams that were accepted from the peer at an address.
+func (s *streams) closeFrom(addr string) {
+	s.port.conns.closeThose(func(c *conn) bool { return c.stream == s && c.from == addr })
+}
+
+// ended notes that a stream which was accepted from the peer at an address has
+// ended.
+func (s *streams) ended(addr string) {
+	if s.config.Left != nil && s.ctx.Err() == nil && !s.anyFrom(addr) {
+		s.config.Left(addr)
+	}
+}
+
+// anyFrom says whether a stream was accepted from the peer at an address.
+func (s *streams) anyFrom(addr string) bool {
+	return addr != "" && s.port.conns.any(func(c *conn) bool { return c.stream == s && c.from == addr })
+}
