@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -59,6 +60,7 @@ type Node struct {
 	ring       *watch.Ring
 	feeds      feeds
 	quota      quota.Quota
+	journal    journal
 	machine    *machine.Machine
 	raft       atomic.Pointer[raft.Raft]
 	transport  *port.Transport
@@ -132,6 +134,9 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 // open starts everything; whoever calls it tears down what it started if it
 // fails.
 func (n *Node) open(ctx context.Context) error {
+	if err := cmp.Or(validateHistoryBytes(n.cfg.HistoryBytes), n.checkCertificate()); err != nil {
+		return err
+	}
 	n.inherit() // before the disk is read, which takes its time
 	stores, err := n.cfg.Storage.Open()
 	if err != nil {
@@ -155,7 +160,9 @@ func (n *Node) open(ctx context.Context) error {
 	if err := n.identify(); err != nil {
 		return err
 	}
-	n.machine = machine.New(machine.Config{Clock: n.cfg.Clock, StoredAt: n.guard.StoredAt, Fail: n.fail, Ring: n.ring})
+	n.journal = n.openJournal()
+	n.machine = machine.New(machine.Config{Clock: n.cfg.Clock, StoredAt: n.guard.StoredAt, Fail: n.fail, Ring: n.ring,
+		OnApply: n.journal.applied, OnRestore: n.journal.restored})
 	if n.membership, err = newMembership(n); err != nil {
 		return fmt.Errorf("%s: %w", n.guard.ForNode().Name, err)
 	}

@@ -10,8 +10,8 @@ import (
 	"github.com/hashicorp/raft"
 
 	"example.com/tenure"
-	"example.com/tenure/auth"
 	"example.com/tenure/fsm"
+	"example.com/tenure/internal/access"
 	"example.com/tenure/internal/route"
 	"example.com/tenure/internal/wire"
 	"example.com/tenure/node/internal/port"
@@ -81,6 +81,9 @@ func (n *Node) listen() error {
 // turnedAway hears of a connection that was refused.
 func (n *Node) turnedAway(r *wire.Refused) {
 	n.figures.refuse(r.Code.String())
+	if r.Code == wire.CodeForbidden {
+		(&access.Guard{Audit: n.journal.audit}).Record(access.Denied, "connect", "reason", r.Message)
+	}
 	n.membership.noteFormerPeer(r)
 }
 
@@ -100,7 +103,7 @@ func (n *Node) serveConn(conn net.Conn, peer wire.Hello) {
 		config.Memory = n.memory
 		config.Busy = func(busy bool) { n.port.Use(conn, busy) }
 	}
-	err := wire.Serve(n.ctx, conn, config, &handler{node: n, conn: conn, role: conn.(auth.Peer).Role(), client: peer.NodeID == ""})
+	err := wire.Serve(n.ctx, conn, config, n.newHandler(conn, peer))
 	n.log.Debug("a connection ended", "peer", peer.NodeID, "reason", err)
 }
 

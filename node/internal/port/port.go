@@ -311,8 +311,9 @@ func (p *Port) judge(self, peer wire.Hello, streams *streams, c *conn) *wire.Ref
 	if peer.Purpose == wire.PurposeRaft || peer.NodeID != "" {
 		need = auth.Node
 	}
-	if role := c.Role(); role < need {
-		return &wire.Refused{Code: wire.CodeForbidden, Peer: peer, Message: fmt.Sprintf("its certificate gives it the role %v, and this takes %v", role, need)}
+	if caller := c.Caller(); caller.Highest() < need {
+		return &wire.Refused{Code: wire.CodeForbidden, Peer: peer, Message: fmt.Sprintf("permission denied: %.200s has the role %v, and this connection requires %v",
+			cmp.Or(caller.Name, "a client without a certificate"), caller.Highest(), need)}
 	}
 	if refused := wire.Check(self, peer); refused != nil {
 		return refused
