@@ -20,8 +20,8 @@ import (
 // stopped to wait for that. It is called with the lock held.
 func (f *Fleet[T]) noteGrant(t *state.Tenant) {
 	switch {
-	case t.Epoch == t.Over:
-	case f.table.Vacates(t.Owner) == "" && !t.Retired && !slices.Contains(t.Barred, t.Owner):
+	case t.Epoch <= t.Over:
+	case f.demand == nil && f.table.Vacates(t.Owner) == "" && !t.Retired && !slices.Contains(t.Barred, t.Owner):
 		f.granted = append(f.granted, tenure.Tenure{Key: f.keys.Tenant(t.Name), Epoch: t.Epoch})
 	default:
 		f.giveBack(t)
@@ -31,12 +31,11 @@ func (f *Fleet[T]) noteGrant(t *state.Tenant) {
 // adopt takes over what was granted to this replica, all at once. What can't be had is
 // given back. It is called with the lock held, and doesn't wait.
 func (f *Fleet[T]) adopt() {
-	coming := &taking{planned: true, cancel: func() {}}
-	tenures, names := []tenure.Tenure(nil), []string(nil)
+	tenures, names, takings := []tenure.Tenure(nil), []string(nil), []*taking(nil)
 	for _, t := range f.granted {
 		if name := strings.TrimPrefix(t.Key, f.keys.Tenant("")); f.taking[name] == nil && f.openTenants[name] == nil && f.life.Err() == nil {
-			f.taking[name] = coming
-			tenures, names = append(tenures, t), append(names, name)
+			f.taking[name] = &taking{planned: true, cancel: func() {}}
+			tenures, names, takings = append(tenures, t), append(names, name), append(takings, f.taking[name])
 		}
 	}
 	if f.granted = nil; len(tenures) == 0 {
@@ -45,12 +44,12 @@ func (f *Fleet[T]) adopt() {
 	ctx, cancel := context.WithTimeout(f.life, f.cfg.TTL)
 	f.work.Go(func() {
 		defer cancel()
-		for i, got := range f.holder.Adopt(ctx, tenures, holder.Presence) {
+		for i, got := range f.holder.Adopt(ctx, tenures, f.leaseOptions()) {
 			if got.Err == nil {
-				f.work.Go(func() { f.finish(names[i], coming, f.open(names[i], got.Lease)) })
+				f.work.Go(func() { f.finish(names[i], takings[i], f.open(names[i], got.Lease)) })
 				continue
 			}
-			f.taken(names[i], coming)
+			f.taken(names[i], takings[i])
 			f.mu.Lock()
 			if t := f.table.Tenant(names[i]); t.Epoch == tenures[i].Epoch && f.taking[t.Name] == nil && f.openTenants[t.Name] == nil && f.life.Err() == nil {
 				f.giveBack(t)
@@ -96,40 +95,70 @@ func (f *Fleet[T]) taken(name string, t *taking) {
 	if f.taking[name] == t {
 		delete(f.taking, name)
 	}
+	f.freeSlot(name)
 	f.changed(name)
-	f.wake()
+	if f.table.HasOrphans() {
+		f.wake()
+	}
 }
 
 // A taking is a tenant that this replica is about to own.
 type taking struct {
 	planned bool
-	epoch   uint64 // of the tenure before
-	ready   bool   // its owner is about to give it, or has, whether the table knows that or not
-	vain    bool   // it was cancelled
+	epoch   uint64   // of the tenure before
+	ready   bool     // its owner is about to give it, or has, whether the table knows that or not
+	vain    bool     // it was cancelled
+	full    bool     // it waits for a slot
+	refusal *refusal // why it failed, if waiting requests are to fail too
 	cancel  context.CancelFunc
 }
 
 // take makes this replica the owner of a tenant and opens it. It is called with
 // the lock held, and doesn't wait.
-func (f *Fleet[T]) take(t *state.Tenant, planned bool) {
-	if _, ok := f.taking[t.Name]; ok || f.warming[t.Name] || f.openTenants[t.Name] != nil || f.life.Err() != nil {
-		return
+func (f *Fleet[T]) take(name string, planned bool) {
+	if f.canTake(name) {
+		f.startTaking(name, planned, func(ctx context.Context, t *taking) error { return f.acquire(ctx, name, t) })
 	}
-	ctx, cancel := context.WithTimeoutCause(f.life, f.cfg.moveTime(), errors.New("its owner did not hand it over"))
-	taking := &taking{planned: planned, epoch: t.Epoch, cancel: cancel}
-	f.taking[t.Name] = taking
+}
+
+// inUse reports whether a tenant is open or being taken. The caller holds the lock.
+func (f *Fleet[T]) inUse(name string) bool {
+	return f.taking[name] != nil || f.openTenants[name] != nil
+}
+
+func (f *Fleet[T]) canTake(name string) bool {
+	return !f.inUse(name) && !f.warming[name] && f.life.Err() == nil
+}
+
+var errNotHandedOver = errors.New("the tenant's owner did not hand it over")
+
+// startTaking runs an attempt to acquire a tenant. The caller holds the lock.
+func (f *Fleet[T]) startTaking(name string, planned bool, attempt func(context.Context, *taking) error) {
+	ctx, cancel := context.WithTimeoutCause(f.life, f.cfg.moveTime(), errNotHandedOver)
+	t := &taking{planned: planned, cancel: cancel}
+	if known := f.table.Lookup(name); known != nil {
+		t.epoch = known.Epoch
+	}
+	f.taking[name] = t
 	f.work.Go(func() {
 		defer cancel()
-		f.finish(t.Name, taking, f.acquire(ctx, t.Name, taking))
+		f.finish(name, t, attempt(ctx, t))
 	})
 }
 
 // finish ends a taking: the tenant is here, or err says why not.
 func (f *Fleet[T]) finish(name string, t *taking, err error) {
+	if refused := (*refusal)(nil); errors.As(err, &refused) {
+		f.mu.Lock()
+		t.refusal = refused
+		f.mu.Unlock()
+		if errors.Is(err, ErrNoTenant) {
+			err = nil // clients choose these names, so they are not logged
+		}
+	}
 	f.taken(name, t)
 	f.mu.Lock()
-	if t.vain { // meanwhile the tenant may have been given to this replica, or have fallen to it
-		n := f.table.Tenant(name)
+	if n := f.table.Lookup(name); n != nil && t.vain { // meanwhile the tenant may have been given to this replica, or have fallen to it
 		n.Offer(nil, time.Time{})
 		f.reconcile(n)
 		f.adopt()
@@ -144,12 +173,24 @@ func (f *Fleet[T]) finish(name string, t *taking, err error) {
 // that this replica is ready, or in the queue after one who is gone.
 func (f *Fleet[T]) acquire(ctx context.Context, name string, t *taking) error {
 	key := f.keys.Tenant(name)
+	if !t.planned && f.demand != nil {
+		return f.wakeTenant(ctx, name, t)
+	}
 	if !t.planned {
-		lease, err := f.holder.AcquireWait(ctx, key, holder.Presence)
+		lease, err := f.holder.AcquireWait(ctx, key, f.leaseOptions())
 		if err != nil {
 			return err
 		}
 		return f.open(name, lease)
+	}
+	if f.demand != nil {
+		proposed := func() bool {
+			to, _ := f.table.Tenant(name).Proposed()
+			return f.isMe(to)
+		}
+		if err := f.reserve(ctx, name, t, proposed); err != nil {
+			return err
+		}
 	}
 	if f.cfg.Warm != nil {
 		var err error
@@ -177,7 +218,7 @@ func (f *Fleet[T]) acquire(ctx context.Context, name string, t *taking) error {
 	if err != nil {
 		return err
 	}
-	lease, err := f.holder.Collect(ctx, key, requestID(ticket.Epoch()), holder.Presence)
+	lease, err := f.holder.Collect(ctx, key, requestID(ticket.Epoch()), f.leaseOptions())
 	f.work.Go(func() { f.work.ReleaseAll([]*holder.Lease{ticket}) })
 	if err != nil {
 		return err

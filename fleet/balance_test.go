@@ -16,6 +16,7 @@ import (
 // Goal: a replica that runs and can open nothing is tried ever more rarely, as one that
 // crashes is, also where there are few tenants to try it with.
 func unableReplica(t *testing.T) {
+	skipIfShort(t)
 	for _, c := range []struct {
 		replicas, tenants int
 		most              int64 // in an hour
@@ -60,6 +61,7 @@ func twoVersions(t *testing.T) {
 // Goal: tenants that nobody can open move no others, and end no rule: nothing moves for balance while a
 // roll-out is under way, however long they have been broken, and what can be opened is spread once it is over.
 func rolloutBesideBroken(t *testing.T) {
+	skipIfShort(t)
 	const tenants, broken = 32, 4
 	inWorld(t, 3, tenants, func(w *world) {
 		for _, name := range w.names[:broken] {
@@ -191,6 +193,7 @@ func targetDies(t *testing.T) {
 // Goal: weights that vary by a tenth from list to list move nothing, also where not all replicas can have
 // the same number of tenants; one that stays larger does.
 func noisyLoad(t *testing.T) {
+	skipIfShort(t)
 	for replicas, tenants := range map[int]int{3: 40, 10: 105} {
 		var grown atomic.Bool
 		inWorld(t, replicas, tenants, func(w *world) {

@@ -12,9 +12,14 @@ import (
 // time, so that another one gets it. The while begins when until is closed, or now
 // if it is nil, and is longer where the attempt took long: nobody served the tenant
 // then. Where no other one can, what is missing may be missing everywhere, as
-// a database that is away, and be back at any moment.
-func (f *Fleet[T]) bar(name string, took time.Duration, until <-chan struct{}) {
+// a database that is away, and be back at any moment. It reports whether the bar was set.
+func (f *Fleet[T]) bar(name string, took time.Duration, until <-chan struct{}) bool {
 	f.mu.Lock()
+	if f.demand != nil && until == nil && len(f.bars) >= maxBars {
+		f.mu.Unlock()
+		return false
+	}
+	f.bars[name]++
 	f.failures[name]++
 	pause := min(max(firstBar, 5*took)<<min(f.failures[name]-1, 16), max(longestBar, 60*took))
 	if !f.table.AnyTarget(f.me, f.table.Tenant(name).Barred...) {
@@ -23,9 +28,11 @@ func (f *Fleet[T]) bar(name string, took time.Duration, until <-chan struct{}) {
 	f.mu.Unlock()
 	lease, err := f.holder.Acquire(f.life, f.keys.Bar(f.me, name), task.Sign)
 	if err != nil {
-		return // the next attempt fails, too
+		f.unbar(name)
+		return false // the next attempt fails, too
 	}
 	f.work.Go(func() {
+		defer f.unbar(name)
 		for until != nil && err == nil {
 			select {
 			case <-until:
@@ -49,6 +56,16 @@ func (f *Fleet[T]) bar(name string, took time.Duration, until <-chan struct{}) {
 		defer cancel()
 		_ = lease.Release(ctx) // else it expires
 	})
+	return true
+}
+
+func (f *Fleet[T]) unbar(name string) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.bars[name]--; f.bars[name] == 0 {
+		delete(f.bars, name)
+	}
+	f.changed(name)
 }
 
 // lastResort reports whether all replicas that may have tenants are barred from this one, and
@@ -61,6 +78,7 @@ func (f *Fleet[T]) lastResort(name string) bool {
 }
 
 const (
+	maxBars    = 1000 // of an on-demand replica, whose clients choose the names
 	firstBar   = time.Second
 	longestBar = 5 * time.Minute
 	lastBar    = 5 * time.Second // of the last replica that can be tried

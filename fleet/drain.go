@@ -69,6 +69,10 @@ func (f *Fleet[T]) leave() {
 	signal(f.reannounce)
 	f.table.MarkLeaving(f.me)
 	f.leaveQueues()
+	if f.demand != nil {
+		f.sleepUnused()
+	}
+	f.changedAll()
 }
 
 // leaves reports whether the replica has begun to leave.

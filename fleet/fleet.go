@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
+	"strconv"
 	"sync"
 	"time"
 
@@ -40,10 +41,14 @@ type Fleet[T any] struct {
 
 	mu          sync.Mutex
 	table       *state.Table
-	attrs       url.Values    // extra parameters of the member key
-	leftAt      time.Time     // when the replica began to leave
-	watching    tenure.Watch  // that the table is kept by; nil while it is made anew
-	ready       chan struct{} // closed once the table is there
+	attrs       url.Values // extra parameters of the member key
+	leftAt      time.Time  // when the replica began to leave
+	joined      bool       // the mode was checked, so the replica may take tenants
+	demand      *demand    // nil unless the tenants are OnDemand
+	waiting     map[string]waiters
+	bars        map[string]int // that this replica holds, by tenant
+	watching    tenure.Watch   // that the table is kept by; nil while it is made anew
+	ready       chan struct{}  // closed once the table is there
 	openTenants map[string]*tenancy[T]
 	taking      map[string]*taking
 	warming     map[string]bool          // tenants whose Warm has not returned, whatever became of their taking
@@ -67,7 +72,14 @@ func Join[T any](ctx context.Context, cfg Config[T]) (*Fleet[T], error) {
 		cfg: cfg, keys: state.Keys(cfg.Name), woken: make(chan struct{}, 1), opening: make(chan struct{}, mostOpening),
 		table: state.NewTable(cfg.Name), ready: make(chan struct{}), openTenants: make(map[string]*tenancy[T]), taking: make(map[string]*taking), warming: make(map[string]bool),
 		attrs: make(url.Values), reannounce: make(chan struct{}, 1),
+		waiting: make(map[string]waiters), bars: make(map[string]int),
 		failures: make(map[string]int), changes: make(map[string]chan struct{}),
+	}
+	if f.demand, err = newDemand(cfg.Tenants.demand); err != nil {
+		return nil, err
+	}
+	if f.demand != nil {
+		f.attrs.Set(state.AttrDemand, strconv.Itoa(f.demand.MaxOpen))
 	}
 	if cfg.Open != nil {
 		f.holder, err = holder.New(holder.Config{
@@ -88,23 +100,43 @@ func Join[T any](ctx context.Context, cfg Config[T]) (*Fleet[T], error) {
 	})
 	announced := make(chan error, 1)
 	f.work.Go(f.follow)
+	f.work.Go(f.prune)
 	if f.holder == nil {
 		f.work.Go(func() { f.awaitTable(announced) })
 	} else {
 		f.work.Go(func() { f.announce(announced) })
-		f.work.Go(f.takeOrphans)
-		f.work.Go(f.checkLeases)
-		f.work.Go(func() { f.planner.Run(f.leaving) })
 	}
 	select {
 	case err = <-announced:
 	case <-ctx.Done():
 		err = fmt.Errorf("the lease cluster does not answer: %w", ctx.Err())
 	}
+	if err == nil && f.holder != nil {
+		err = f.startServing(ctx)
+	}
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("%s can't join %s: %w", cfg.Replica, cfg.Name, err), f.Close())
 	}
 	return f, nil
+}
+
+// startServing lets an announced replica take tenants.
+func (f *Fleet[T]) startServing(ctx context.Context) error {
+	if err := f.checkMode(ctx); err != nil {
+		return err
+	}
+	f.work.Go(f.takeOrphans)
+	f.work.Go(f.checkLeases)
+	f.work.Go(func() { f.planner.Run(f.leaving) })
+	if f.demand != nil {
+		f.work.Go(f.publishCapacity)
+		f.work.Go(f.watchMode)
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.joined = true
+	f.reconcileAll()
+	return nil
 }
 
 // Close ends this replica's part: requests under way are cancelled, tenants that

@@ -158,6 +158,13 @@ func (w linkedWatch) Next(ctx context.Context) (tenure.Event, error) {
 	return e, err
 }
 
+func skipIfShort(t *testing.T) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("takes more than a second")
+	}
+}
+
 // virtual runs a test in virtual time. The skip has to happen outside the
 // bubble, or the test is reported as passed.
 func virtual(t *testing.T, test func(*testing.T)) {
@@ -377,6 +384,7 @@ func (w *world) end() {
 // fails, and no tenant moves more often than it has to: each once or, where the
 // old replica leaves before the new one comes, as often again as a replica's part.
 func rollingRestart(t *testing.T) {
+	skipIfShort(t)
 	for _, c := range []struct {
 		replicas int
 		newFirst bool
@@ -495,6 +503,7 @@ func death(t *testing.T) {
 // no two ever serve one tenant. Soon after the last fault all tenants are served,
 // within minutes evenly, and then nothing moves.
 func TestLife(t *testing.T) {
+	skipIfShort(t)
 	for seed := range uint64(1) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			virtual(t, func(t *testing.T) { life(t, rand.New(rand.NewPCG(seed, 1))) })

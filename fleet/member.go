@@ -14,12 +14,19 @@ import (
 // and spells it anew when the replica begins to leave. It tells announced once,
 // when the others can see it and it has seen them, or why that will never be.
 func (f *Fleet[T]) announce(announced chan<- error) {
+	options := task.Sign
+	if f.demand != nil {
+		options = f.leaseOptions() // fails unless the cluster is finalized
+	}
 	var before *holder.Lease
 	for f.life.Err() == nil {
-		lease, err := f.holder.AcquireWait(f.life, f.memberKey(), task.Sign)
+		lease, err := f.holder.AcquireWait(f.life, f.memberKey(), options)
 		if errors.Is(err, tenure.ErrStopped) {
 			tell(announced, err)
 			return
+		}
+		if errors.Is(err, tenure.ErrInvalid) {
+			tell(announced, err)
 		}
 		if err != nil {
 			task.Sleep(f.life, task.Retry)

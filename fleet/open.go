@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"example.com/tenure/holder"
+	"example.com/tenure/internal/fleet/state"
 	"example.com/tenure/internal/fleet/task"
 )
 
@@ -25,9 +26,7 @@ func (f *Fleet[T]) open(name string, lease *holder.Lease) error {
 	makeRoom := sync.OnceFunc(func() { <-f.opening })
 	if f.leaves() || lease.AssertHeld() != nil {
 		makeRoom()
-		ctx, cancel := f.work.Finishing()
-		defer cancel()
-		return lease.Release(ctx)
+		return f.release(name, lease)
 	}
 	long := time.AfterFunc(f.cfg.Patience, makeRoom) // many that hang don't keep the others away
 	open, cancel := context.WithCancelCause(lease.Context())
@@ -48,20 +47,24 @@ func (f *Fleet[T]) open(name string, lease *holder.Lease) error {
 		f.metrics.Opened(p.took, errSlow)
 		return f.abandonOpening(p, returned, &err)
 	}
-	f.metrics.Opened(p.took, err)
+	if !errors.Is(err, ErrNoTenant) || f.cfg.Tenants.list != nil {
+		f.metrics.Opened(p.took, err)
+	}
 	if err != nil {
 		if late {
 			err = fmt.Errorf("%w: %v", errSlow, err) // not as the end of a context that somebody wanted
 		}
 		cancel(err)
-		f.bar(name, p.took, nil) // before the release, so that nobody thinks of this replica then
-		ctx, cancel := f.work.Finishing()
-		defer cancel()
-		return errors.Join(fmt.Errorf("open: %w", err), lease.Release(ctx))
+		err = f.openFailed(name, p.took, err) // before the release, so that no replica retries too early
+		return errors.Join(err, f.release(name, lease))
 	}
+	p.revived = f.revive(name)
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.openTenants[name] = p
+	if f.demand != nil {
+		f.sleepWhenIdle(p)
+	}
 	delete(f.failures, name)
 	delete(f.taking, name)
 	f.changed(name)
@@ -70,6 +73,34 @@ func (f *Fleet[T]) open(name string, lease *holder.Lease) error {
 	}
 	f.reconcile(f.table.Tenant(name)) // what it asked for meanwhile
 	return nil
+}
+
+// openFailed keeps a tenant whose Open failed from being retried immediately.
+func (f *Fleet[T]) openFailed(name string, took time.Duration, err error) error {
+	unknown := errors.Is(err, ErrNoTenant) && f.cfg.Tenants.list == nil
+	if unknown && f.demand == nil { // its record remains, and would make it an orphan
+		ctx, cancel := f.work.Finishing()
+		defer cancel()
+		unknown = state.Mark(ctx, f.cfg.Cluster, f.cfg.Name, f.keys.Retired(name)) == nil
+	}
+	if unknown || !f.bar(name, took, nil) && f.demand != nil {
+		return &refusal{"Open failed", err}
+	}
+	return fmt.Errorf("open: %w", err)
+}
+
+// revive removes the mark that openFailed has set, now that the tenant exists.
+func (f *Fleet[T]) revive(name string) bool {
+	if f.cfg.Tenants.list != nil || f.demand != nil {
+		return false
+	}
+	f.mu.Lock()
+	t := f.table.Tenant(name)
+	retired := t.Retired || t.Over > t.Epoch || t.Over == t.Epoch && t.Owner != nil // or the table lags behind the last attempt
+	f.mu.Unlock()
+	ctx, cancel := f.work.Finishing()
+	defer cancel()
+	return retired && state.Unmark(ctx, f.cfg.Cluster, f.cfg.Name, f.keys.Retired(name)) == nil
 }
 
 // abandonOpening gives a tenant up whose Open took too long, and may not have returned.

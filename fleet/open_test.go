@@ -566,6 +566,7 @@ func warmGoesOn(t *testing.T) {
 // Some tenants are damaged: no replica can open them, and each attempt takes a second.
 // A replica that comes gets its part of the others all the same.
 func TestDamagedTenantsSpoilNoReplica(t *testing.T) {
+	skipIfShort(t)
 	inWorld(t, 3, 100, func(w *world) {
 		w.change = func(c *fleet.Config[*book]) {
 			open := c.Open

@@ -60,6 +60,12 @@ func (f *Fleet[T]) closed(p *tenancy[T], again string) {
 	f.mu.Lock()
 	delete(f.openTenants, p.tenant)
 	close(p.over)
+	if p.idle != nil {
+		p.idle.Stop()
+	}
+	if p.deletion != nil && again == "" {
+		p.deletion <- errNotErased
+	}
 	f.changed(p.tenant)
 	t := f.table.Tenant(p.tenant)
 	if !p.abandoned {
@@ -69,22 +75,28 @@ func (f *Fleet[T]) closed(p *tenancy[T], again string) {
 	case again != "":
 		coming := &taking{planned: true, cancel: func() {}}
 		f.taking[p.tenant] = coming
-		f.work.Go(func() { f.finish(p.tenant, coming, f.openAgain(p.tenant, again)) })
+		f.work.Go(func() { f.finish(p.tenant, coming, f.openAgain(p.tenant, again, p.deletion)) })
 	case p.abandoned && t.Epoch == p.lease.Epoch() && (f.life.Err() == nil || !p.free.IsZero()):
 		f.giveBack(t) // unless Close has begun, and a release was just tried in vain
 	default:
 		f.reconcile(t)
 		f.adopt()
 	}
+	f.freeSlot(p.tenant)
+	if f.table.HasOrphans() {
+		f.wake()
+	}
 	f.mu.Unlock()
-	f.wake()
 }
 
-// openAgain opens a tenant that this replica has released to itself.
-func (f *Fleet[T]) openAgain(name, requestID string) error {
+// openAgain opens a tenant that this replica has released to itself, or erases it.
+func (f *Fleet[T]) openAgain(name, requestID string, deleting deletion) error {
 	ctx, cancel := f.work.Finishing()
 	defer cancel()
-	lease, err := f.holder.Collect(ctx, f.keys.Tenant(name), requestID, holder.Presence)
+	lease, err := f.holder.Collect(ctx, f.keys.Tenant(name), requestID, f.leaseOptions())
+	if deleting != nil {
+		return f.finishDelete(name, deleting, lease, err)
+	}
 	if err != nil {
 		return err
 	}
@@ -139,7 +151,7 @@ func (f *Fleet[T]) relieve(p *tenancy[T], held time.Duration) {
 	defer f.mu.Unlock()
 	limit := admitNone
 	switch {
-	case p.broken || p.ctx.Err() != nil:
+	case p.broken || p.deletion != nil || p.ctx.Err() != nil:
 	case held < f.cfg.Patience/5:
 		limit = admitAll
 	case held < f.cfg.Patience*3/5:
@@ -191,7 +203,7 @@ func (f *Fleet[T]) closeTenant(p *tenancy[T]) (again string, err error) {
 	late.Stop()
 	p.cancel(errMoved)
 	f.mu.Lock()
-	to := f.successor(f.table.Tenant(p.tenant), p.lease.Epoch())
+	to := f.successor(p)
 	f.mu.Unlock()
 	ctx, cancel := f.work.Finishing()
 	defer cancel()
@@ -216,13 +228,18 @@ func (f *Fleet[T]) closeTenant(p *tenancy[T]) (again string, err error) {
 // was closed to be opened anew: then it goes to this replica, since others would first have
 // to agree on who takes it. Who was ready to take over an earlier tenure doesn't count: a
 // replica may have a tenant before its table says so. It is called with the lock held; nil is for anybody.
-func (f *Fleet[T]) successor(t *state.Tenant, epoch uint64) *tenure.Successor {
-	me := f.table.Peer(f.me)
+func (f *Fleet[T]) successor(p *tenancy[T]) *tenure.Successor {
+	t, me, epoch := f.table.Tenant(p.tenant), f.table.Peer(f.me), p.lease.Epoch()
 	switch {
+	case p.deletion != nil:
+		again := f.holder.Successor()
+		return &again
 	case t.Retired:
 		return nil
 	case t.Taker.Runs() && t.Taker != me && t.Epoch >= epoch:
 		return &tenure.Successor{Owner: t.Taker.Owner, RequestID: requestID(t.Ticket), TTL: f.cfg.TTL}
+	case f.demand != nil && (f.waiting[p.tenant].requests == 0 || f.waiting[p.tenant].deletes > 0):
+		return nil // it sleeps
 	case f.table.Vacates(me) == "" && !slices.Contains(t.Barred, me):
 		again := f.holder.Successor()
 		return &again
@@ -231,3 +248,16 @@ func (f *Fleet[T]) successor(t *state.Tenant, epoch uint64) *tenure.Successor {
 }
 
 func requestID(ticket uint64) string { return fmt.Sprintf("move-%d", ticket) }
+
+// release ends a tenure under which the tenant is not open.
+func (f *Fleet[T]) release(name string, lease *holder.Lease) error {
+	ctx, cancel := f.work.Finishing()
+	defer cancel()
+	if err := lease.Release(ctx); err != nil {
+		return err
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.table.Tenant(name).Ended(lease.Epoch())
+	return nil
+}

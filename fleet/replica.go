@@ -2,6 +2,7 @@ package fleet
 
 import (
 	"errors"
+	"maps"
 	"runtime"
 	"time"
 
@@ -73,6 +74,9 @@ func (f *Fleet[T]) setWatching(w tenure.Watch) {
 // list makes the table anew.
 func (f *Fleet[T]) list(prefix string) error {
 	table, now := state.NewTable(f.cfg.Name), time.Now()
+	if f.demand != nil {
+		table.SetOnDemand()
+	}
 	if err := state.Each(f.life, f.cfg.Cluster, prefix, func(v tenure.View) { table.List(v, now) }); err != nil {
 		return err
 	}
@@ -82,14 +86,18 @@ func (f *Fleet[T]) list(prefix string) error {
 	if f.leaves() {
 		f.table.MarkLeaving(f.me)
 	}
-	for name := range f.changes {
-		f.changed(name)
-	}
+	f.changedAll()
 	select {
 	case <-f.ready:
 	default:
 		close(f.ready)
 	}
+	f.reconcileAll()
+	return nil
+}
+
+// reconcileAll acts on the whole table. The caller holds the lock.
+func (f *Fleet[T]) reconcileAll() {
 	for t := range f.table.All() {
 		if f.openTenants[t.Name] != nil || t.Planned() || t.Owner != nil && t.Owner.Owner == f.me {
 			f.reconcile(t)
@@ -98,7 +106,6 @@ func (f *Fleet[T]) list(prefix string) error {
 	f.adopt()
 	f.wake()
 	f.planner.Wake() // it may have begun with the table of before
-	return nil
 }
 
 // observe takes in the changes that one log entry made, or that a member is late.
@@ -119,9 +126,7 @@ func (f *Fleet[T]) observe(changes []tenure.Event) {
 			f.reconcile(t)
 			continue
 		}
-		for name := range f.changes { // a member's tenants may be served no more, or again
-			f.changed(name)
-		}
+		f.changedAll() // a member's tenants may be served no more, or again
 	}
 	f.changed("")
 	f.adopt()
@@ -144,18 +149,18 @@ func (f *Fleet[T]) reconcile(t *state.Tenant) {
 	case p != nil && p.lease.Err() != nil: // lost
 		p.cancel(p.lease.Err())
 		f.giveUp(p, nil)
-	case p != nil && t.Retired:
+	case p != nil && t.Retired && !p.revived:
 		f.giveUp(p, nil)
 	case p != nil && to.Runs() && to.Owner != f.me && t.Epoch >= p.lease.Epoch():
 		f.giveUp(p, to)
 	case p != nil && p.opened.Err() != nil && p.lease.AssertHeld() == nil:
 		f.giveUp(p, nil) // it was cut off and has the lease again, but what Open began has ended
-	case p != nil || f.life.Err() != nil:
+	case p != nil || !f.joined || f.life.Err() != nil:
 	case t.Owner != nil && t.Owner.Owner == f.me:
 		f.noteGrant(t)
 	default:
-		if to, _ := t.Proposed(); to != nil && to.Owner == f.me && f.table.Takes(to) && !t.Retired {
-			f.take(t, true)
+		if to, _ := t.Proposed(); to != nil && to.Owner == f.me && f.table.Takes(to) && !t.Retired && (f.demand == nil || t.Served()) {
+			f.take(t.Name, true)
 		}
 	}
 }
@@ -172,7 +177,7 @@ func (f *Fleet[T]) inVain(t *state.Tenant, taking *taking) bool {
 	}
 	// Somebody else was first, or is not dead after all; or this replica was given what it
 	// queues for.
-	return t.Served() && (t.Owner.Owner != f.me || time.Since(t.Since) > f.cfg.TTL/tendings)
+	return t.Served() && t.Epoch > t.Over && (t.Owner.Owner != f.me || time.Since(t.Since) > f.cfg.TTL/tendings)
 }
 
 // takeOrphans takes over the tenants that nobody serves and that fall to this replica,
@@ -192,7 +197,7 @@ func (f *Fleet[T]) takeOrphans() {
 		f.mu.Lock()
 		f.leaveQueues()
 		for _, t := range f.table.OrphansFor(f.me, time.Now()) {
-			f.take(t, false)
+			f.take(t.Name, false)
 		}
 		f.mu.Unlock()
 		task.Sleep(f.life, restPerTending*time.Since(start)) // sharing many out takes its time on every replica
@@ -244,6 +249,28 @@ func (f *Fleet[T]) changed(tenant string) {
 			close(c)
 			delete(f.changes, name)
 		}
+	}
+}
+
+// changedAll wakes all waiters. The caller holds the lock.
+func (f *Fleet[T]) changedAll() {
+	if len(f.changes) == 0 {
+		return
+	}
+	for _, c := range f.changes {
+		close(c)
+	}
+	f.changes = make(map[string]chan struct{})
+}
+
+// prune regularly frees what sleeping tenants and departed replicas leave in memory.
+func (f *Fleet[T]) prune() {
+	for task.Sleep(f.life, f.cfg.TTL); f.life.Err() == nil; task.Sleep(f.life, f.cfg.TTL) {
+		f.mu.Lock()
+		f.table.Prune(f.me, f.inUse, time.Now())
+		maps.DeleteFunc(f.failures, func(name string, _ int) bool { return f.table.Lookup(name) == nil })
+		f.changedAll() // drops the channels whose waiters have left
+		f.mu.Unlock()
 	}
 }
 

@@ -260,6 +260,7 @@ func planWithoutAList(t *testing.T) {
 
 // Goal: a replica that can't read the list doesn't keep those from planning that can.
 func plannerCantList(t *testing.T) {
+	skipIfShort(t)
 	for _, hangs := range []bool{false, true} {
 		var hang chan struct{}
 		inWorld(t, 1, 30, func(w *world) {

@@ -157,7 +157,7 @@ func Uncordon(ctx context.Context, c Cluster, fleet, replica string) error {
 		return err
 	}
 	for _, v := range page.Views {
-		if v.Record.Key == key && v.Record.Held {
+		if v.Record.Key == key { // a restore leaves the record free
 			return state.Unmark(ctx, c, fleet, key)
 		}
 	}

@@ -62,6 +62,7 @@ func nobodyCanHaveIt(t *testing.T) {
 
 // Goal: since when nobody serves a tenant is known also where it is so for many.
 func manyAreUnserved(t *testing.T) {
+	skipIfShort(t)
 	inWorld(t, 2, 1500, func(w *world) {
 		for _, name := range w.names[:1300] {
 			w.broken[name] = ""

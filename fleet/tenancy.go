@@ -27,6 +27,13 @@ type tenancy[T any] struct {
 	free      time.Time     // when others can have it, if it is abandoned
 	over      chan struct{} // closed when it is not open here any more
 
+	revived bool // it was opened although it is retired, and the mark has been removed
+
+	// These are set in on-demand fleets only, under the fleet's lock.
+	slot     *slot
+	idle     *time.Timer
+	deletion deletion // not nil if it is closed to be deleted
+
 	requests admission
 }
 

@@ -18,8 +18,9 @@ type Tenant struct {
 // tenant is retired only when two lists in a row lack it: it is closed then, its data
 // stays as it is.
 type Tenants struct {
-	every time.Duration
-	list  func(ctx context.Context) ([]Tenant, error)
+	every  time.Duration
+	demand *Demand
+	list   func(ctx context.Context) ([]Tenant, error)
 }
 
 // Fixed returns tenants that stay the same, of one weight.

@@ -70,3 +70,6 @@ func mix(x uint64) uint64 {
 	x *= 0x94d049bb133111eb
 	return x ^ x>>31
 }
+
+// Rank orders the replicas for a tenant (rendezvous hashing). Both arguments come from Hash.
+func Rank(tenant, replica uint64) uint64 { return mix(tenant ^ replica) }

@@ -197,7 +197,7 @@ func (p *Planner) settleMoves() {
 	p.Mu.Lock()
 	for name, m := range p.proposed {
 		t, to := p.Table.Tenant(name), p.Table.Peer(m.to)
-		if t.Epoch != m.epoch || t.Abandoned() || !p.Table.Takes(to) || t.Retired || slices.Contains(t.Barred, to) || m.lease.Err() != nil || time.Since(m.since) > p.MoveTime {
+		if t.Epoch != m.epoch || t.Abandoned() || !p.Table.Takes(to) || to.Full || t.Retired || slices.Contains(t.Barred, to) || m.lease.Err() != nil || time.Since(m.since) > p.MoveTime {
 			delete(p.proposed, name)
 			over = append(over, m.lease)
 		}

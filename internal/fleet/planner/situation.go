@@ -42,11 +42,11 @@ func (p *Planner) situation(now time.Time) (s situation) {
 	for i, r := range peers {
 		numbers[r] = i
 		versions[r.Version] = true
-		s.Replicas = append(s.Replicas, placement.Replica{Target: p.Table.Trusts(r, now, p.Quiet), Vacate: p.Table.Vacates(r)})
+		s.Replicas = append(s.Replicas, placement.Replica{Target: p.Table.Trusts(r, now, p.Quiet) && !r.Full, Vacate: p.Table.Vacates(r)})
 	}
 	if !slices.ContainsFunc(s.Replicas, func(r placement.Replica) bool { return r.Target }) {
 		for i, r := range peers { // better one that may crash than none
-			s.Replicas[i].Target = p.Table.Takes(r)
+			s.Replicas[i].Target = p.Table.Takes(r) && !r.Full
 		}
 	}
 	failures := make([]int, len(peers)) // to open what others have open
@@ -60,7 +60,7 @@ func (p *Planner) situation(now time.Time) (s situation) {
 			continue
 		case t.Served():
 			c.At, c.Stays = numbers[t.Owner], now.Sub(t.Since) < 2*p.Quiet
-		case !t.Free() || t.Epoch == 0 && p.weights[t.Name] == 0:
+		case p.Table.OnDemand || !t.Free() || t.Epoch == 0 && p.weights[t.Name] == 0:
 			continue
 		case given && now.Sub(t.Shared) < state.TakeTime:
 			c.At, c.Moving = candidate, true
@@ -109,7 +109,10 @@ func (p *Planner) situation(now time.Time) (s situation) {
 	}
 	s.calm = now.Sub(p.Table.MembersChanged) >= p.Quiet && len(versions) == 1
 	weighed := len(p.weights) > 0 || p.List == nil // else this planner has read no list yet
-	if weighed && (s.calm || now.Sub(p.calm) >= longestUnrest) {
+	// Replicas with different caps cannot be evened out: each move would evict a tenant.
+	capped := slices.ContainsFunc(peers, func(r *state.Peer) bool { return len(r.Tenants) >= r.MaxOpen }) &&
+		slices.ContainsFunc(peers, func(r *state.Peer) bool { return r.MaxOpen != peers[0].MaxOpen })
+	if weighed && !capped && (s.calm || now.Sub(p.calm) >= longestUnrest) {
 		if s.Balance = placement.BalanceBig; p.evening {
 			s.Balance = placement.BalanceAll
 		}

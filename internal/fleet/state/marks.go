@@ -24,12 +24,22 @@ func Mark(ctx context.Context, c tenure.Store, fleet string, keys ...string) err
 	return nil
 }
 
-// Unmark takes marks away, each over as a one-off key first: that leaves no record, and unlike a
-// forget it declares no data dead whose key was not acquired since the cluster was bootstrapped.
+// Unmark removes marks and their records. It takes each over as a one-off key
+// first, which unlike a forget declares no data dead.
 func Unmark(ctx context.Context, c tenure.Store, fleet string, keys ...string) error {
+	err := unmark(ctx, c, fleet, keys, tenure.Ask{Discard: true})
+	if errors.Is(err, tenure.ErrNotFinalized) { // the old rules discard a record on any one-off acquire
+		return unmark(ctx, c, fleet, keys, tenure.Ask{OneOff: true})
+	}
+	return err
+}
+
+func unmark(ctx context.Context, c tenure.Store, fleet string, keys []string, ask tenure.Ask) error {
 	req := tenure.AcquireRequest{Owner: fleet, Asks: make([]tenure.Ask, len(keys))}
-	for i, key := range keys { // a mark that was just made has not expired yet
-		req.Asks[i] = tenure.Ask{Key: key, RequestID: rand.Text(), TTL: tenure.MinTTL, Wait: 10 * tenure.MinTTL, OneOff: true}
+	ask.TTL, ask.Wait = tenure.MinTTL, 10*tenure.MinTTL // a new mark has not expired yet
+	for i, key := range keys {
+		ask.Key, ask.RequestID = key, rand.Text()
+		req.Asks[i] = ask
 	}
 	marks := make([]tenure.Ending, len(keys))
 	for i, r := range c.Acquire(ctx, req) {

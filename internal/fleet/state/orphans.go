@@ -30,7 +30,7 @@ func (t *Table) HasOrphans() bool { return len(t.orphans) > 0 }
 
 // updateOrphan puts a tenant among the orphans or takes it out.
 func (t *Table) updateOrphan(n *Tenant, now time.Time) {
-	if n.Epoch == 0 || n.Retired || n.Served() {
+	if t.OnDemand || n.Epoch == 0 || n.Retired || n.Served() {
 		delete(t.orphans, n)
 		return
 	}
@@ -44,19 +44,34 @@ func (t *Table) updateOrphan(n *Tenant, now time.Time) {
 	t.orphans[n] = struct{}{}
 }
 
-// Nominee returns the replica that should take a tenant which is new, or nil.
+// Nominee returns the replica that should open a tenant that has no owner, or nil.
+// It is a full replica only if all eligible ones are full.
 func (t *Table) Nominee(tenant string) *Peer {
-	var candidates []placement.Candidate
-	var peers []*Peer
-	for _, p := range t.Running() {
-		if t.Takes(p) {
-			candidates, peers = append(candidates, placement.Candidate{Hash: placement.Hash(p.Owner)}), append(peers, p)
+	var barred []*Peer
+	if n := t.Lookup(tenant); n != nil {
+		barred = n.Barred
+	}
+	if p := t.first(tenant, func(p *Peer) bool { return !p.Full && !slices.Contains(barred, p) }); p != nil {
+		return p
+	}
+	return t.first(tenant, func(p *Peer) bool { return !slices.Contains(barred, p) })
+}
+
+// Eraser returns the replica that should delete a sleeping tenant, or nil. It
+// need not be able to open the tenant.
+func (t *Table) Eraser(tenant string) *Peer {
+	return t.first(tenant, func(*Peer) bool { return true })
+}
+
+// first returns the eligible replica that ranks highest for a tenant.
+func (t *Table) first(tenant string, eligible func(*Peer) bool) (best *Peer) {
+	hash := placement.Hash(tenant)
+	for _, p := range t.peers {
+		if (best == nil || placement.Rank(hash, p.Hash) > placement.Rank(hash, best.Hash)) && t.Takes(p) && eligible(p) {
+			best = p
 		}
 	}
-	if to := placement.Share([]placement.Orphan{{Hash: placement.Hash(tenant)}}, candidates)[0]; to >= 0 {
-		return peers[to]
-	}
-	return nil
+	return best
 }
 
 // Settled reports whether no member has come or gone for a while. That some are late

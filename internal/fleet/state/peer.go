@@ -5,6 +5,7 @@ import (
 	"context"
 	"net/url"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -25,14 +26,18 @@ type Member struct {
 type Peer struct {
 	Owner string
 	Member
-	Attrs    url.Values                  // the parameters of its member key
-	keys     map[string]tenure.EventKind // those that say it runs, and what was last heard of each; empty if it runs no more
-	overdue  bool                        // it has missed the renewals of all of them: it may be dead
-	expired  bool                        // it is, or so long cut off that others may have its tenants
-	since    time.Time                   // when it was first seen
-	Tenants  []*Tenant                   // that it holds
-	gone     context.Context             // ends when others may have its tenants, unless it has handed them over
-	markGone context.CancelFunc
+	Hash                uint64 // of Owner, for placement
+	MaxOpen             int    // 0 unless it runs in on-demand mode
+	Full                bool   // it has MaxOpen tenants and can close none
+	evictions, refusals uint64
+	Attrs               url.Values                  // the parameters of its member key
+	keys                map[string]tenure.EventKind // those that say it runs, and what was last heard of each; empty if it runs no more
+	overdue             bool                        // it has missed the renewals of all of them: it may be dead
+	expired             bool                        // it is, or so long cut off that others may have its tenants
+	since               time.Time                   // when it was first seen
+	Tenants             []*Tenant                   // that it holds
+	gone                context.Context             // ends when others may have its tenants, unless it has handed them over
+	markGone            context.CancelFunc
 }
 
 // Runs reports whether the peer is there, as far as is known.
@@ -74,7 +79,7 @@ func (t *Table) Peer(owner string) *Peer {
 	p := t.peers[owner]
 	if p == nil {
 		replica, _, _ := strings.Cut(owner, "/")
-		p = &Peer{Owner: owner, Member: Member{Replica: replica}, keys: make(map[string]tenure.EventKind)}
+		p = &Peer{Owner: owner, Hash: placement.Hash(owner), Member: Member{Replica: replica}, keys: make(map[string]tenure.EventKind)}
 		p.markBack()
 		t.peers[owner] = p
 	}
@@ -98,6 +103,7 @@ func (t *Table) putMember(rest string, r tenure.Record, now time.Time) {
 		p.keys[r.Key] = tenure.EventRenewed // else the watch says so again
 		m.Leaving = m.Leaving || p.Leaving
 		p.Member, p.Attrs = m, said
+		p.MaxOpen, _ = strconv.Atoi(said.Get(AttrDemand)) // 0 if absent
 	} else {
 		delete(p.keys, r.Key)
 		for key := range p.keys { // a listing may have shown the newer key first
@@ -167,7 +173,7 @@ func (t *Table) Running() []*Peer {
 // Takes reports whether a replica may be given tenants.
 func (t *Table) Takes(p *Peer) bool {
 	_, cordoned := t.cordons[p.Replica]
-	return p.Runs() && !p.Leaving && !cordoned
+	return p.Runs() && !p.Leaving && !cordoned && !t.WrongMode(p)
 }
 
 // Vacates says why a replica's tenants have to go elsewhere, "" if they may stay.
@@ -211,7 +217,7 @@ func (t *Table) Trusts(p *Peer, now time.Time, pause time.Duration) bool {
 // accepts tenants.
 func (t *Table) AnyTarget(owner string, barred ...*Peer) bool {
 	for _, p := range t.peers {
-		if p.Owner != owner && t.Takes(p) && !slices.Contains(barred, p) {
+		if p.Owner != owner && t.Takes(p) && !p.Full && !slices.Contains(barred, p) {
 			return true
 		}
 	}

@@ -3,14 +3,14 @@ package state
 import (
 	"hash/maphash"
 	"iter"
+	"slices"
 )
 
-// A register has the tenants of a table by name, and forgets none. Each replica hears of
+// A register has the tenants of a table by name. Each replica hears of
 // every tenant when a fleet starts, and half the time of that would go into a map.
 type register struct {
-	cells  []cell // an open-addressed table of a power of two cells, at most four fifths in use
-	blocks []*[blockSize]Tenant
-	n      int
+	cells []cell    // an open-addressed table of a power of two cells, at most four fifths in use
+	list  []*Tenant // in the order in which they were added
 }
 
 // A cell holds no pointer and no name, so that the table grows without a look at either.
@@ -19,8 +19,8 @@ type cell struct {
 	number uint32 // of the tenant, from 1 on; 0 if the cell is empty
 }
 
-// blockSize is how many tenants are allocated at once.
-const blockSize = 64
+// minCells is the size of the smallest table.
+const minCells = 64
 
 var registerSeed = maphash.MakeSeed()
 
@@ -39,22 +39,31 @@ func (r *register) add(name string) *Tenant {
 	if t != nil {
 		return t
 	}
-	if (r.n+1)*5 > len(r.cells)*4 {
+	if (len(r.list)+1)*5 > len(r.cells)*4 {
 		r.grow()
 		to = r.free(hash)
 	}
-	if r.n%blockSize == 0 {
-		r.blocks = append(r.blocks, new([blockSize]Tenant))
-	}
-	r.n++
-	*to = cell{hash, uint32(r.n)}
-	t = r.tenant(r.n)
-	t.Name, t.unrest = name, &calm
+	t = &Tenant{Name: name, unrest: &calm}
+	r.list = append(r.list, t)
+	*to = cell{hash, uint32(len(r.list))}
 	return t
 }
 
-func (r *register) tenant(number int) *Tenant {
-	return &r.blocks[(number-1)/blockSize][(number-1)%blockSize]
+// removeFunc removes tenants and frees the memory that they took.
+func (r *register) removeFunc(remove func(*Tenant) bool) {
+	kept := slices.DeleteFunc(r.list, remove)
+	if len(kept) == len(r.list) {
+		return
+	}
+	size := minCells
+	for len(kept)*5 > size*4 {
+		size *= 2
+	}
+	r.list, r.cells = append([]*Tenant(nil), kept...), make([]cell, size)
+	for i, t := range r.list {
+		hash := registerHash(t.Name)
+		*r.free(hash) = cell{hash, uint32(i + 1)}
+	}
 }
 
 // find returns a tenant, or the cell that it would have.
@@ -65,7 +74,7 @@ func (r *register) find(name string, hash uint32) (*Tenant, *cell) {
 			return nil, c
 		}
 		if c.hash == hash {
-			if t := r.tenant(int(c.number)); t.Name == name {
+			if t := r.list[c.number-1]; t.Name == name {
 				return t, c
 			}
 		}
@@ -84,7 +93,7 @@ func (r *register) free(hash uint32) *cell {
 
 func (r *register) grow() {
 	old := r.cells
-	r.cells = make([]cell, max(blockSize, 2*len(old)))
+	r.cells = make([]cell, max(minCells, 2*len(old)))
 	for _, c := range old {
 		if c.number != 0 {
 			*r.free(c.hash) = c
@@ -93,9 +102,4 @@ func (r *register) grow() {
 }
 
 // all has every tenant, in the order in which they came.
-func (r *register) all() iter.Seq[*Tenant] {
-	return func(yield func(*Tenant) bool) {
-		for number := 1; number <= r.n && yield(r.tenant(number)); number++ {
-		}
-	}
-}
+func (r *register) all() iter.Seq[*Tenant] { return slices.Values(r.list) }

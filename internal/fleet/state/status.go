@@ -70,7 +70,7 @@ type Unserved struct {
 
 // Status summarizes the table.
 func (t *Table) Status() Status {
-	s := Status{Fleet: string(t.Keys), Replicas: []Replica{}, Moves: []Move{}, Unserved: []Unserved{}, Cordons: []string{}}
+	s := Status{Fleet: string(t.Keys), OnDemand: t.OnDemand, Replicas: []Replica{}, Moves: []Move{}, Unserved: []Unserved{}, Cordons: []string{}}
 	for _, p := range t.peers {
 		if !p.Runs() && len(p.Tenants) == 0 {
 			continue
@@ -78,10 +78,11 @@ func (t *Table) Status() Status {
 		_, cordoned := t.cordons[p.Replica]
 		s.Replicas = append(s.Replicas, Replica{
 			Member: p.Member, Owner: p.Owner, Tenants: len(p.Tenants), Plans: p == t.planner, Cordoned: cordoned, Dead: !p.Runs(),
+			WrongMode: p.Runs() && t.WrongMode(p), MaxOpen: p.MaxOpen, Full: p.Full, Evictions: p.evictions, Refusals: p.refusals,
 		})
 	}
 	for n := range t.tenants.all() {
-		if !n.Known() {
+		if !n.Known() || t.OnDemand && n.asleep() {
 			continue
 		}
 		s.Tenants++

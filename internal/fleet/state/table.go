@@ -15,11 +15,12 @@ import (
 // concurrent use.
 type Table struct {
 	Keys
+	OnDemand       bool             // only requests open tenants
+	Marked         bool             // the on-demand mark exists
 	peers          map[string]*Peer // by owner
 	latest         *Peer            // that was asked for: most changes that come together are of one
 	tenants        register
 	cordons        map[string]uint64 // epoch by replica
-	retirees       map[string]uint64 // epoch by tenant
 	planner        *Peer
 	orphans        map[*Tenant]struct{} // that nobody who runs holds, and are not retired
 	MembersChanged time.Time            // when a member came, went or changed last, or missed renewals
@@ -32,7 +33,7 @@ type Table struct {
 func NewTable(name string) *Table {
 	return &Table{
 		Keys: Keys(name), peers: make(map[string]*Peer), cordons: make(map[string]uint64),
-		retirees: make(map[string]uint64), orphans: make(map[*Tenant]struct{}), crashes: make(map[string]crashes),
+		orphans: make(map[*Tenant]struct{}), crashes: make(map[string]crashes),
 	}
 }
 
@@ -109,7 +110,7 @@ func (t *Table) Lookup(name string) *Tenant { return t.tenants.get(name) }
 func (t *Table) All() iter.Seq[*Tenant] { return t.tenants.all() }
 
 // Len returns the number of tenant entries.
-func (t *Table) Len() int { return t.tenants.n }
+func (t *Table) Len() int { return len(t.tenants.list) }
 
 // List takes in a record as a node lists it, which may have seen for how long nobody has
 // had a tenant.
@@ -137,13 +138,19 @@ func (t *Table) Put(r tenure.Record, now time.Time) *Tenant {
 		if r.Held {
 			t.planner = t.Peer(r.Owner)
 		}
+	case "on-demand": // held or not, because a restore frees every key
+		t.Marked = true
+		t.SetOnDemand()
+	case "full":
+		t.Peer(r.Owner).Full = r.Held
+	case "counts":
+		t.putCounts(rest, r)
 	case "cordon":
 		note(t.cordons, rest, r)
 		t.MembersChanged = now
 	case "retired":
-		note(t.retirees, rest, r)
 		n := t.Tenant(rest)
-		n.disturb().Retired = r.Held
+		n.disturb().Retired = r.Held && !t.OnDemand
 		t.updateOrphan(n, now)
 		return n
 	case "move":

@@ -45,8 +45,8 @@ func BenchmarkTable(b *testing.B) {
 			}
 			buffer = events
 		}
-		if t.tenants.n != tenants {
-			b.Fatal(t.tenants.n)
+		if t.Len() != tenants {
+			b.Fatal(t.Len())
 		}
 	}
 	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/tenants, "ns/tenant")

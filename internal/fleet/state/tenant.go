@@ -30,6 +30,7 @@ type unrest struct {
 	plans     []plannedMove // oldest first
 	Barred    []*Peer
 	Over      uint64    // epoch of the newest tenure that this replica has ended, whether it was told of that or not
+	ended     time.Time // when Over was set
 	Candidate *Peer     // to whom it fell when it was shared out last
 	Shared    time.Time // when that was
 }
@@ -91,7 +92,10 @@ func (t *Tenant) Offer(to *Peer, now time.Time) {
 }
 
 // Ended records that this replica has ended its tenure with the given epoch.
-func (t *Tenant) Ended(epoch uint64) { t.disturb().Over = epoch }
+func (t *Tenant) Ended(epoch uint64) {
+	u := t.disturb()
+	u.Over, u.ended = max(u.Over, epoch), time.Now()
+}
 
 // SetLost records since when the tenant is unserved.
 func (t *Tenant) SetLost(since time.Time) { t.disturb().Lost = since }

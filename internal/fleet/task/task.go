@@ -72,6 +72,9 @@ func Guard[R any](name string, call func() (R, error)) (result R, err error) {
 
 // ReleaseAll ends keys that only say something.
 func (g *Group) ReleaseAll(leases []*holder.Lease) {
+	if len(leases) == 0 {
+		return
+	}
 	ctx, cancel := g.Finishing()
 	defer cancel()
 	var all sync.WaitGroup

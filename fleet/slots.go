@@ -1,0 +1,78 @@
+package fleet
+
+import (
+	"container/list"
+	"time"
+)
+
+// slots limits the tenants of an on-demand replica, and orders them by last use.
+type slots struct {
+	limit int
+	taken map[string]*slot
+	byUse list.List // of taken slots, least recently used first
+	queue list.List // of requested slots, oldest first
+}
+
+// A slot is one tenant's share of the limit.
+type slot struct {
+	tenant  string
+	granted chan struct{} // closed when it is taken
+	touched time.Time
+	element *list.Element // in byUse once it is taken, and in queue before
+}
+
+// request queues for a slot. Slots are granted in order.
+func (s *slots) request(tenant string) *slot {
+	if taken := s.taken[tenant]; taken != nil {
+		return taken
+	}
+	r := &slot{tenant: tenant, granted: make(chan struct{})}
+	r.element = s.queue.PushBack(r)
+	s.grant()
+	return r
+}
+
+// withdraw cancels a request, unless it was granted.
+func (s *slots) withdraw(r *slot) { s.queue.Remove(r.element) }
+
+func (s *slots) grant() {
+	for s.available() && s.queue.Len() > 0 {
+		r := s.queue.Remove(s.queue.Front()).(*slot)
+		r.element, r.touched = s.byUse.PushBack(r), time.Now()
+		s.taken[r.tenant] = r
+		close(r.granted)
+	}
+}
+
+func (s *slots) available() bool { return len(s.taken) < s.limit }
+
+// free passes the tenant's slot, if it has one, to the next request.
+func (s *slots) free(tenant string) {
+	if r := s.taken[tenant]; r != nil {
+		delete(s.taken, tenant)
+		s.byUse.Remove(r.element)
+		s.grant()
+	}
+}
+
+// touch makes a taken slot the most recently used.
+func (s *slots) touch(r *slot, now time.Time) {
+	r.touched = now
+	s.byUse.MoveToBack(r.element)
+}
+
+// victim returns the least recently used tenant that was not touched for age and
+// is idle, or "". Tenants that are not idle count as used now.
+func (s *slots) victim(age time.Duration, idle func(tenant string) bool) string {
+	for now := time.Now(); s.byUse.Len() > 0; {
+		r := s.byUse.Front().Value.(*slot)
+		if now.Sub(r.touched) < age {
+			break
+		}
+		if idle(r.tenant) {
+			return r.tenant
+		}
+		s.touch(r, now)
+	}
+	return ""
+}

@@ -1,0 +1,73 @@
+package state
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"example.com/tenure"
+)
+
+// AttrDemand is the member key parameter of an on-demand replica. Its value is
+// the replica's MaxOpen.
+const AttrDemand = "demand"
+
+// DemandMark is the mark that keeps a fleet in on-demand mode.
+func (k Keys) DemandMark() string { return string(k) + "/on-demand" }
+
+// Full is held by a replica that cannot open another tenant.
+func (k Keys) Full(owner string) string { return string(k) + "/full/" + owner }
+
+// Counts is held by a replica that has evicted tenants or refused requests.
+func (k Keys) Counts(owner string, evictions, refusals uint64) string {
+	return fmt.Sprintf("%s/counts/%s/%d/%d", k, owner, evictions, refusals)
+}
+
+func (t *Table) putCounts(rest string, r tenure.Record) {
+	_, counts := cutOwner(rest)
+	var evictions, refusals uint64
+	if _, err := fmt.Sscanf(counts, "%d/%d", &evictions, &refusals); err == nil && r.Held {
+		p := t.Peer(r.Owner)
+		p.evictions, p.refusals = max(p.evictions, evictions), max(p.refusals, refusals)
+	}
+}
+
+// SetOnDemand switches to on-demand mode, in which a tenant without an owner is no orphan.
+func (t *Table) SetOnDemand() {
+	t.OnDemand = true
+	clear(t.orphans)
+}
+
+// WrongMode reports whether a member's mode differs from the fleet's.
+func (t *Table) WrongMode(p *Peer) bool { return t.OnDemand != (p.MaxOpen > 0) }
+
+// Mixed reports whether any member, even an overdue one, is in the wrong mode.
+func (t *Table) Mixed() bool {
+	for _, p := range t.peers {
+		if len(p.keys) > 0 && t.WrongMode(p) {
+			return true
+		}
+	}
+	return false
+}
+
+// asleep reports whether an on-demand tenant has no owner and no recent failure to open.
+func (t *Tenant) asleep() bool { return t.Abandoned() && !slices.ContainsFunc(t.Barred, (*Peer).Runs) }
+
+// OtherMode returns a live replica of the fleet whose mode is not the given one, or "".
+func OtherMode(ctx context.Context, c Lister, name string, onDemand bool) (replica string, err error) {
+	t := NewTable(name)
+	t.OnDemand = onDemand
+	err = Each(ctx, c, t.Members(), func(v tenure.View) {
+		if !v.Expired {
+			t.Put(v.Record, time.Time{})
+		}
+	})
+	for _, p := range t.Running() {
+		if t.WrongMode(p) {
+			return p.Replica, nil
+		}
+	}
+	return "", err
+}
