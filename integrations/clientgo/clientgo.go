@@ -7,6 +7,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"time"
 
@@ -26,8 +27,8 @@ type Cluster interface {
 
 // A Lock is a key as a resource lock. The elector renews it, so its LeaseDuration is
 // the key's TTL: no other elector leads before that has passed since the last
-// renewal was sent. Let RenewDeadline and RetryPeriod together be at most nine
-// tenths of it; with the defaults they are.
+// renewal was sent. The elector's durations must pass [ValidateTiming], as the
+// defaults do.
 type Lock struct {
 	cluster  Cluster
 	key      string
@@ -38,39 +39,78 @@ type Lock struct {
 	mu    sync.Mutex
 	id    string // request id of the present or next tenure
 	epoch uint64 // of the tenure, 0 if there is none
+
+	// expiry and ttl describe the last grant that was reported to the elector.
+	expiry, ttl time.Duration
+	failing     bool // the last acquire or renewal failed without being cancelled
+
+	seenEpoch   uint64 // the last epoch that Get saw
+	transitions int    // how often seenEpoch has changed
 }
+
+const incarnationBytes = 16
 
 var _ resourcelock.Interface = (*Lock)(nil)
 
 // New returns a lock of the key for one elector. The identity names it to others;
 // it has at most 200 bytes.
 func New(cluster Cluster, key, identity string) *Lock {
-	return &Lock{cluster: cluster, key: key, identity: identity, owner: identity + "/" + rand.Text()[:16], clock: holder.BootClock(), id: rand.Text()}
+	return &Lock{cluster: cluster, key: key, identity: identity, owner: identity + "/" + rand.Text()[:incarnationBytes], clock: holder.BootClock(), id: rand.Text()}
 }
 
-// Get returns who leads: nobody after a release, or if the leader did not renew in
-// time. A key that never had a leader is not found.
+// Get returns the leader's identity, which is empty after a release or expiry. A key
+// that never had a leader is not found. LeaderTransitions counts the changes that
+// this Lock has observed.
 func (l *Lock) Get(ctx context.Context) (*resourcelock.LeaderElectionRecord, []byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, longestCall)
+	l.mu.Lock()
+	timeout := l.untilFence(longestCall)
+	l.mu.Unlock()
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	v, err := l.cluster.Get(ctx, l.key)
 	if err != nil {
 		return nil, nil, err
 	}
-	if v.Record.Epoch == 0 {
+	if v.Record.Owner == "" {
 		return nil, nil, apierrors.NewNotFound(schema.GroupResource{Group: "tenure", Resource: "keys"}, l.key)
 	}
-	record := &resourcelock.LeaderElectionRecord{LeaseDurationSeconds: int(v.TTL / time.Second), LeaderTransitions: int(v.Record.Epoch) - 1}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	switch {
-	case !v.Record.Held || v.Expired:
-	case v.Record.Owner == l.owner && v.Record.Epoch == l.epoch:
-		record.HolderIdentity = l.identity
-	default:
-		record.HolderIdentity = v.Record.Owner
+	if l.seenEpoch != 0 && v.Record.Epoch > l.seenEpoch {
+		l.transitions++
+	}
+	l.seenEpoch = max(l.seenEpoch, v.Record.Epoch)
+	record := &resourcelock.LeaderElectionRecord{LeaseDurationSeconds: int(v.TTL / time.Second), LeaderTransitions: l.transitions}
+	if v.Record.Held && !v.Expired {
+		record.HolderIdentity = l.identityOf(v.Record)
 	}
 	return record, fmt.Appendf(nil, "%s %d %d", v.Record.Owner, v.Record.Epoch, v.Index), nil
+}
+
+// identityOf returns the identity of a tenure's owner. Another tenure under this
+// elector's identity keeps its suffix, or the elector would take it for its own.
+func (l *Lock) identityOf(r tenure.Record) string {
+	if r.Owner == l.owner && r.Epoch == l.epoch {
+		return l.identity
+	}
+	slash := strings.LastIndexByte(r.Owner, '/')
+	if slash > 0 && len(r.Owner[slash+1:]) == incarnationBytes && r.Owner[:slash] != l.identity {
+		return r.Owner[:slash]
+	}
+	return r.Owner
+}
+
+// mayBeLeading reports whether the elector may still be acting on its last grant.
+// It allows 10% of the TTL for the elector's timers to fire late.
+func (l *Lock) mayBeLeading() bool { return l.clock.Now() < l.expiry+l.ttl/10 }
+
+// untilFence shortens a timeout so that it passes at 90% of the leader's TTL. The
+// elector cancels the leader's context only after its call has returned.
+func (l *Lock) untilFence(timeout time.Duration) time.Duration {
+	if !l.mayBeLeading() {
+		return timeout
+	}
+	return min(timeout, l.expiry-l.ttl/10-l.clock.Now())
 }
 
 // Create takes the lead.
@@ -82,25 +122,46 @@ func (l *Lock) Create(ctx context.Context, record resourcelock.LeaderElectionRec
 func (l *Lock) Update(ctx context.Context, record resourcelock.LeaderElectionRecord) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	ttl := time.Duration(record.LeaseDurationSeconds) * time.Second
-	ctx, cancel := context.WithTimeout(ctx, min(longestCall, max(ttl/3, time.Second)))
-	defer cancel()
 	if record.HolderIdentity == "" {
+		if l.failing && l.mayBeLeading() {
+			// After failed renewals the elector releases first and stops the leader second.
+			return fmt.Errorf("release %s: the last renewal failed and the leader may still be running; the lease will expire instead", l.key)
+		}
 		return l.release(ctx)
 	}
+	err := l.extend(ctx, time.Duration(record.LeaseDurationSeconds)*time.Second)
+	l.failing = err != nil && !errors.Is(ctx.Err(), context.Canceled)
+	return err
+}
+
+// extend acquires or renews the tenure.
+func (l *Lock) extend(ctx context.Context, ttl time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, l.untilFence(min(longestCall, max(ttl/3, time.Second))))
+	defer cancel()
 	sentAt := l.clock.Now()
 	result := l.hold(ctx, ttl)
-	if errors.Is(result.Err, tenure.ErrLost) {
+	err := result.Err
+	var unavailable *tenure.UnavailableError
+	switch {
+	case err == nil:
+		l.epoch = result.Grant.Record.Epoch
+		took := l.clock.Now() - sentAt
+		if took <= ttl/10 {
+			l.expiry, l.ttl = sentAt+ttl, ttl
+			return nil
+		}
+		err = fmt.Errorf("update %s: the response took %v, more than 10%% of the LeaseDuration of %v", l.key, took, ttl)
+	case errors.Is(err, tenure.ErrLost):
 		l.id, l.epoch = rand.Text(), 0
+		return err
+	case !errors.As(err, &unavailable) || !unavailable.MaybeApplied:
+		return err
 	}
-	if result.Err != nil {
-		return result.Err
+	if !l.mayBeLeading() {
+		// Retries would otherwise keep renewing a tenure that the elector never uses.
+		_ = l.release(context.WithoutCancel(ctx)) // on failure the tenure expires
 	}
-	l.epoch = result.Grant.Record.Epoch
-	if took := l.clock.Now() - sentAt; took > ttl/10 {
-		return fmt.Errorf("%s: the answer took %v, too long for a lease of %v", l.key, took, ttl)
-	}
-	return nil
+	return err
 }
 
 // longestCall is for how long a call waits for a cluster that does not answer. The
@@ -116,14 +177,18 @@ func (l *Lock) hold(ctx context.Context, ttl time.Duration) tenure.Result {
 	return l.cluster.Renew(ctx, tenure.RenewRequest{Owner: l.owner, Renewals: renewals})[0]
 }
 
+// release abandons the tenure whatever the outcome: a release that got no response
+// can still be applied later.
 func (l *Lock) release(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, l.untilFence(time.Second))
+	defer cancel()
 	endings := []tenure.Ending{{Key: l.key, RequestID: l.id}}
+	l.id, l.epoch, l.expiry, l.ttl = rand.Text(), 0, 0, 0
 	err := l.cluster.Release(ctx, tenure.ReleaseRequest{Owner: l.owner, Endings: endings})[0].Err
-	if err != nil && !errors.Is(err, tenure.ErrLost) {
-		return err
+	if errors.Is(err, tenure.ErrLost) {
+		return nil
 	}
-	l.id, l.epoch = rand.Text(), 0
-	return nil
+	return err
 }
 
 // RecordEvent does nothing: there is no Kubernetes to tell.

@@ -60,6 +60,9 @@ func (r *terms) elect(ctx context.Context, c clientgo.Cluster, identity string, 
 // One elector leads at a time: the next one after a release at once, after a
 // silence when the lease has ended, and after an outage nobody until it is over.
 func TestLeaderElection(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes a second or more")
+	}
 	c := cluster{holdertest.NewStore(nil)}
 	r := &terms{T: t, began: make(chan string, 10)}
 	var all sync.WaitGroup
