@@ -8,6 +8,7 @@ import (
 
 	"github.com/go-co-op/gocron/v2"
 
+	"example.com/tenure"
 	"example.com/tenure/holder"
 	"example.com/tenure/holder/holdertest"
 	tenuregocron "example.com/tenure/integrations/gocron"
@@ -20,7 +21,7 @@ func processes(t *testing.T, n int) []*lock.Locks {
 	store := holdertest.NewStore(nil)
 	all := make([]*lock.Locks, n)
 	for i := range all {
-		h, err := holder.New(holder.Config{Store: store, Replica: "scheduler", TTL: 2 * time.Second})
+		h, err := holder.New(holder.Config{Store: store, Replica: "scheduler", TTL: 2 * time.Second, Clock: tenure.MonotonicClock()})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -46,6 +47,9 @@ func schedule(t *testing.T, option gocron.SchedulerOption, job func(), at ...tim
 
 // Each run of a job happens in one of the processes, also where one clock is late.
 func TestLockerRunsOnce(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes a second or more")
+	}
 	var runs atomic.Int32
 	start := time.Now().Add(500 * time.Millisecond)
 	for i, locks := range processes(t, 3) {
@@ -61,6 +65,9 @@ func TestLockerRunsOnce(t *testing.T) {
 
 // One process runs all jobs, and the next one does when it closes.
 func TestElectorRunsOnce(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes a second or more")
+	}
 	var runs atomic.Int32
 	start := time.Now().Add(500 * time.Millisecond)
 	var electors []*tenuregocron.Elector
