@@ -6,6 +6,7 @@ package certmagic
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync"
 
 	"github.com/caddyserver/certmagic"
@@ -40,6 +41,15 @@ var (
 // storage have to lock in the same cluster.
 func New(storage certmagic.Storage, locks *lock.Locks) *Storage {
 	return &Storage{Storage: storage, locks: locks, locked: make(map[string]locked)}
+}
+
+// String returns the inner storage's String, or only its type. certmagic logs its
+// storage, and would otherwise print the inner storage's fields, including passwords.
+func (s *Storage) String() string {
+	if inner, ok := s.Storage.(fmt.Stringer); ok {
+		return inner.String()
+	}
+	return fmt.Sprintf("%T", s.Storage)
 }
 
 // prefix keeps the names apart from other keys of the cluster.
