@@ -28,6 +28,8 @@ type Storage struct {
 	Addrs []string `json:"addrs"`
 	// StorageRaw is the storage module that keeps the data.
 	StorageRaw json.RawMessage `json:"storage" caddy:"namespace=caddy.storage inline_key=module"`
+	// TLS is required if the nodes use TLS.
+	TLS *TLS `json:"tls,omitempty"`
 
 	cluster *client.Client
 	holder  *holder.Holder
@@ -49,7 +51,7 @@ func (Storage) CaddyModule() caddy.ModuleInfo {
 // Provision opens the inner storage and the way to the cluster.
 func (s *Storage) Provision(ctx caddy.Context) error {
 	if s.StorageRaw == nil {
-		return errors.New("tenure: storage: the module that keeps the data is required")
+		return errors.New("tenure: an inner storage module is required")
 	}
 	module, err := ctx.LoadModule(s, "StorageRaw")
 	if err != nil {
@@ -59,7 +61,13 @@ func (s *Storage) Provision(ctx caddy.Context) error {
 	if err != nil {
 		return err
 	}
-	if s.cluster, err = client.Dial(client.Config{Addrs: s.Addrs}); err != nil {
+	config := client.Config{Addrs: s.Addrs}
+	if s.TLS != nil {
+		if config.TLS, err = s.TLS.load(ctx); err != nil {
+			return err
+		}
+	}
+	if s.cluster, err = client.Dial(config); err != nil {
 		return err
 	}
 	host, err := os.Hostname()
@@ -94,13 +102,24 @@ func (s *Storage) Cleanup() error {
 //
 //	storage tenure HOST:PORT... {
 //		storage MODULE ...
+//		tls CERT_FILE KEY_FILE CA_FILE [NODE_NAME]
 //	}
 func (s *Storage) UnmarshalCaddyfile(d *caddyfile.Dispenser) error {
 	d.Next() // the module's name
 	s.Addrs = d.RemainingArgs()
 	for d.NextBlock(0) {
+		if d.Val() == "tls" {
+			if s.TLS != nil {
+				return d.Err("tls is given twice")
+			}
+			s.TLS = new(TLS)
+			if err := s.TLS.parse(d); err != nil {
+				return err
+			}
+			continue
+		}
 		if d.Val() != "storage" || !d.NextArg() || s.StorageRaw != nil {
-			return d.Err("expected one storage, with the name of its module")
+			return d.Err("expected one 'storage MODULE' and an optional 'tls'")
 		}
 		name := d.Val()
 		inner, err := caddyfile.UnmarshalModule(d, "caddy.storage."+name)
@@ -110,7 +129,7 @@ func (s *Storage) UnmarshalCaddyfile(d *caddyfile.Dispenser) error {
 		s.StorageRaw = caddyconfig.JSONModuleObject(inner, "module", name, nil)
 	}
 	if len(s.Addrs) == 0 || s.StorageRaw == nil {
-		return d.Err("expected addresses of nodes and a storage")
+		return d.Err("expected node addresses and an inner storage module")
 	}
 	return nil
 }
