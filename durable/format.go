@@ -1,0 +1,161 @@
+package durable
+
+import (
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/binary"
+	"encoding/hex"
+	"fmt"
+	"hash/crc32"
+	"strconv"
+	"strings"
+)
+
+// MaxRecordBytes is the size limit of a record.
+const MaxRecordBytes = 4 << 20
+
+const (
+	magic         = "TNDL"
+	formatVersion = 1
+	prefixBytes   = len(magic) + 4
+	nonceBytes    = 16
+	lengthBytes   = 4       // before each record of a segment
+	partBytes     = 4 << 20 // of a snapshot part
+)
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+// keyID returns a name for the key that is safe in any backend.
+func keyID(key string) string {
+	sum := sha256.Sum256([]byte(key))
+	return hex.EncodeToString(sum[:])
+}
+
+func isID(name string) bool {
+	return len(name) == 2*sha256.Size && strings.Trim(name, "0123456789abcdef") == ""
+}
+
+// An object identifies a segment or one part of a snapshot.
+type object struct {
+	epoch, number, part uint64
+	snapshot            bool
+	incomplete          bool // the remains of an interrupted Put
+}
+
+func (s snapshot) part(n uint64) object {
+	return object{epoch: s.epoch, number: s.number, part: n, snapshot: true}
+}
+
+func (o object) name() string {
+	if o.snapshot {
+		return fmt.Sprintf("snap-%d-%d-%d", o.epoch, o.number, o.part)
+	}
+	return fmt.Sprintf("log-%d-%d", o.epoch, o.number)
+}
+
+// parseObject reports false for a name that this package does not write.
+func parseObject(name string) (object, bool) {
+	name, _, incomplete := strings.Cut(name, ".")
+	fields := strings.SplitN(name, "-", 4)
+	var n [3]uint64
+	for i, field := range fields[1:] {
+		n[i], _ = strconv.ParseUint(field, 10, 64) // a bad number fails the comparison below
+	}
+	o := object{epoch: n[0], number: n[1], part: n[2], snapshot: fields[0] == "snap", incomplete: incomplete}
+	return o, o.name() == name
+}
+
+// frame adds the magic, the version and a checksum to a payload. The checksum also
+// covers the path, so an object under the wrong name counts as damaged.
+func frame(path string, payload []byte) []byte {
+	data := append(make([]byte, 0, prefixBytes+len(payload)+crc32.Size), magic...)
+	data = append(binary.BigEndian.AppendUint32(data, formatVersion), payload...)
+	return binary.BigEndian.AppendUint32(data, checksum(path, data))
+}
+
+func unframe(path string, data []byte) ([]byte, error) {
+	end := len(data) - crc32.Size
+	if end < prefixBytes || string(data[:len(magic)]) != magic {
+		return nil, damagedError(path, "invalid header")
+	}
+	if binary.BigEndian.Uint32(data[end:]) != checksum(path, data[:end]) {
+		return nil, damagedError(path, "checksum mismatch")
+	}
+	if v := binary.BigEndian.Uint32(data[len(magic):]); v != formatVersion {
+		return nil, fmt.Errorf("%w: %s has version %d and this program reads version %d; upgrade it", ErrUnknownFormat, path, v, formatVersion)
+	}
+	return data[prefixBytes:end], nil
+}
+
+func checksum(path string, data []byte) uint32 {
+	return crc32.Update(crc32.Checksum([]byte(path), castagnoli), castagnoli, data)
+}
+
+// fields lists the head's numbers in their stored order.
+func (h *head) fields() []*uint64 {
+	s := &h.snapshot
+	fields := []*uint64{&h.seal, &h.tail, &h.first, &s.epoch, &s.number, &s.parts, &s.seq}
+	for i := range h.runs {
+		fields = append(fields, &h.runs[i].epoch, &h.runs[i].end)
+	}
+	return fields
+}
+
+// encodeHead returns different bytes on every call, so that a version derived from
+// the content, such as an ETag, never repeats.
+func encodeHead(id string, h head) []byte {
+	payload := make([]byte, nonceBytes)
+	rand.Read(payload)
+	for _, field := range h.fields() {
+		payload = binary.BigEndian.AppendUint64(payload, *field)
+	}
+	return frame(id+"/head", payload)
+}
+
+func decodeHead(id string, data []byte) (head, error) {
+	const fixedBytes, runBytes = nonceBytes + 7*8, 2 * 8
+	path := id + "/head"
+	payload, err := unframe(path, data)
+	if err != nil {
+		return head{}, err
+	}
+	if len(payload) < fixedBytes || (len(payload)-fixedBytes)%runBytes != 0 {
+		return head{}, damagedError(path, "invalid length")
+	}
+	h := head{runs: make([]run, (len(payload)-fixedBytes)/runBytes)}
+	for i, field := range h.fields() {
+		*field = binary.BigEndian.Uint64(payload[nonceBytes+8*i:])
+	}
+	return h, nil
+}
+
+// A segment holds one or more records, numbered from firstSeq.
+type segment struct {
+	firstSeq uint64
+	records  [][]byte
+}
+
+func (s segment) lastSeq() uint64 { return s.firstSeq + uint64(len(s.records)) - 1 }
+
+func encodeSegment(s segment) []byte {
+	payload := binary.BigEndian.AppendUint64(nil, s.firstSeq)
+	for _, record := range s.records {
+		payload = append(binary.BigEndian.AppendUint32(payload, uint32(len(record))), record...)
+	}
+	return payload
+}
+
+func decodeSegment(path string, payload []byte) (segment, error) {
+	if len(payload) <= 8 {
+		return segment{}, damagedError(path, "no records")
+	}
+	s := segment{firstSeq: binary.BigEndian.Uint64(payload)}
+	for rest := payload[8:]; len(rest) > 0; {
+		if len(rest) < lengthBytes || int64(binary.BigEndian.Uint32(rest)) > int64(len(rest)-lengthBytes) {
+			return segment{}, damagedError(path, "truncated record")
+		}
+		end := lengthBytes + binary.BigEndian.Uint32(rest)
+		s.records, rest = append(s.records, rest[lengthBytes:end:end]), rest[end:]
+	}
+	return s, nil
+}

@@ -1,0 +1,59 @@
+package durable
+
+import (
+	"bytes"
+	"encoding/binary"
+	"fmt"
+	"testing"
+)
+
+// WriteRuns stores what n tenures with one record each leave, without n replays.
+func WriteRuns(t *testing.T, b Backend, key string, n uint64) (records []string) {
+	k := keyStore{b, keyID(key)}
+	h := head{seal: n, tail: n}
+	for epoch := uint64(1); epoch < n; epoch++ {
+		h.runs = append(h.runs, run{epoch, epoch})
+	}
+	_, err := k.swapHead(t.Context(), "", h)
+	for i := uint64(0); i < n && err == nil; i++ {
+		records = append(records, fmt.Sprint(i))
+		err = k.put(t.Context(), h.segment(i), encodeSegment(segment{i + 1, [][]byte{[]byte(records[i])}}))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return records
+}
+
+// FutureHead returns an intact head in the next format.
+func FutureHead(id string) []byte {
+	data := binary.BigEndian.AppendUint32([]byte(magic), formatVersion+1)
+	return binary.BigEndian.AppendUint32(data, checksum(id+"/head", data))
+}
+
+func TestHeadBytesNeverRepeat(t *testing.T) {
+	first := encodeHead("id", head{})
+	if bytes.Equal(first, encodeHead("id", head{})) {
+		t.Error("two encodings are equal, so their ETags would be too")
+	}
+}
+
+func FuzzDecoders(f *testing.F) {
+	f.Add(encodeSegment(segment{7, [][]byte{[]byte("a"), nil}}))
+	f.Add(bytes.Repeat([]byte{0xff}, 88))
+	f.Add([]byte("snap-1-2-3.tmp"))
+	f.Fuzz(func(t *testing.T, payload []byte) {
+		if s, err := decodeSegment("path", payload); err == nil && !bytes.Equal(encodeSegment(s), payload) {
+			t.Error("the segment does not round-trip")
+		}
+		if h, err := decodeHead("id", frame("id/head", payload)); err == nil && !bytes.Contains(encodeHead("id", h), payload[nonceBytes:]) {
+			t.Error("the head does not round-trip")
+		}
+		if inner, err := unframe("path", payload); err == nil && !bytes.Equal(frame("path", inner), payload) {
+			t.Error("the frame does not round-trip")
+		}
+		if o, ok := parseObject(string(payload)); ok && !bytes.HasPrefix(payload, []byte(o.name())) {
+			t.Error("the name does not round-trip")
+		}
+	})
+}

@@ -1,0 +1,149 @@
+package durable
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+)
+
+const (
+	swapAttempts = 6
+	deleteBatch  = 1000
+)
+
+// errSuperseded means that another writer replaced the head that a swap was based on.
+var errSuperseded = fmt.Errorf("%w: the key was opened or erased concurrently; acquire a new lease", ErrSealed)
+
+// A keyStore reads and writes the head and the objects of one key.
+type keyStore struct {
+	backend Backend
+	id      string
+}
+
+func (k keyStore) path(o object) string { return k.id + "/" + o.name() }
+
+// readHead returns an empty head and an empty version if there is no head.
+func (k keyStore) readHead(ctx context.Context) (head, string, error) {
+	data, version, err := k.backend.Head(ctx, k.id)
+	if errors.Is(err, ErrAbsent) {
+		return head{}, "", nil
+	}
+	if err != nil {
+		return head{}, "", fmt.Errorf("read the head: %w", err)
+	}
+	h, err := decodeHead(k.id, data)
+	return h, version, err
+}
+
+// swapHead replaces version old with h, or returns errSuperseded.
+//
+// No error of the backend is conclusive: a client library that retries a successful
+// write reports a conflict. Finding our own bytes afterwards does not prove that they
+// are durable either, so they are swapped again.
+func (k keyStore) swapHead(ctx context.Context, old string, h head) (string, error) {
+	sent := make(map[string]bool)
+	for attempt := 1; ; attempt++ {
+		data := encodeHead(k.id, h)
+		sent[string(data)] = true
+		version, swapErr := k.backend.Swap(ctx, k.id, old, data)
+		if swapErr == nil {
+			return version, nil
+		}
+		if current, version, err := k.backend.Head(ctx, k.id); err == nil && version != old {
+			if !sent[string(current)] {
+				return "", errSuperseded
+			}
+			old = version
+		}
+		if attempt == swapAttempts {
+			return "", fmt.Errorf("write the head: %w", swapErr)
+		}
+		if err := sleep(ctx, 5*time.Millisecond<<attempt); err != nil {
+			return "", fmt.Errorf("write the head: %w (last attempt: %w)", err, swapErr)
+		}
+	}
+}
+
+func (k keyStore) put(ctx context.Context, o object, payload []byte) error {
+	if err := k.backend.Put(ctx, k.id, o.name(), frame(k.path(o), payload)); err != nil {
+		return fmt.Errorf("write %s: %w", o.name(), err)
+	}
+	return nil
+}
+
+// get returns the payload of an object that must exist.
+func (k keyStore) get(ctx context.Context, o object) ([]byte, error) {
+	data, err := k.backend.Get(ctx, k.id, o.name())
+	if errors.Is(err, ErrAbsent) {
+		return nil, damagedError(k.path(o), "missing")
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read %s: %w", o.name(), err)
+	}
+	return unframe(k.path(o), data)
+}
+
+func (k keyStore) getSegment(ctx context.Context, o object) (segment, error) {
+	payload, err := k.get(ctx, o)
+	if err != nil {
+		return segment{}, err
+	}
+	return decodeSegment(k.path(o), payload)
+}
+
+// explainDamage replaces ErrDamaged with ErrSealed if the key was taken over or
+// erased, because objects then disappear legitimately.
+func (k keyStore) explainDamage(ctx context.Context, epoch uint64, cause error) error {
+	if !errors.Is(cause, ErrDamaged) {
+		return cause
+	}
+	h, _, err := k.readHead(ctx)
+	if err != nil {
+		return err
+	}
+	if h.seal > epoch || h.seal == epoch && h.empty() {
+		return sealedError(epoch, h.seal)
+	}
+	return cause
+}
+
+// deleteObsolete deletes the objects that h, a current or past head, makes obsolete.
+func (k keyStore) deleteObsolete(ctx context.Context, h head) error {
+	var names []string
+	for name, err := range k.backend.List(ctx, k.id) {
+		if err != nil {
+			return err
+		}
+		if o, ok := parseObject(name); ok && h.obsolete(o) {
+			names = append(names, name)
+		}
+		if len(names) == deleteBatch {
+			if err := k.backend.Delete(ctx, k.id, names); err != nil {
+				return err
+			}
+			names = nil
+		}
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	return k.backend.Delete(ctx, k.id, names)
+}
+
+func (k keyStore) sweep(ctx context.Context) error {
+	h, _, err := k.readHead(ctx)
+	if err != nil {
+		return err
+	}
+	return k.deleteObsolete(ctx, h)
+}
+
+func sleep(ctx context.Context, d time.Duration) error {
+	select {
+	case <-time.After(d):
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
