@@ -467,11 +467,3 @@ func writeRestored(data Storage, i identity, state *fsm.State) (err error) {
 	}
 	return i.save(stores.Stable)
 }
-
-// epochBase is what every later epoch of a cluster that is bootstrapped or restored
-// now is above: no key changes hands often enough to reach it before. It rises
-// with each millisecond, since a new cluster may follow at once.
-func epochBase(now time.Time) uint64 {
-	since := now.Sub(time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC))
-	return uint64(max(since.Milliseconds(), 0)) * 4096 / 1000
-}

@@ -10,6 +10,7 @@ import (
 
 	"example.com/tenure"
 	"example.com/tenure/fsm"
+	"example.com/tenure/internal/invalid"
 	"example.com/tenure/internal/leader"
 	"example.com/tenure/internal/route"
 	"example.com/tenure/internal/wire"
@@ -27,21 +28,54 @@ func (n *Node) configure(ctx context.Context, change tenure.ClusterChange, hops 
 			return err
 		}
 	}
-	return n.atLeader(ctx, hops, wire.OpConfigure, change, nil, func(ctx context.Context, r *raft.Raft) error {
+	if change.StopFloor && change.StoresKnown {
+		return &tenure.InvalidError{Field: "stop_floor", Value: "true", Bound: "false when stores_known is set"}
+	}
+	if change.StopFloor && !change.Finalize {
+		if err := n.requireFinalized(ctx); err != nil {
+			return err
+		}
+	}
+	err := n.atLeader(ctx, hops, wire.OpConfigure, change, nil, func(ctx context.Context, r *raft.Raft) error {
 		settings := fsm.Settings{LargestTTL: change.LargestTTL, ResumeFloor: change.StoresKnown}
 		if change.Finalize {
-			if err := n.allKnow(ctx, r, fsm.FormatVersion); err != nil {
+			if err := n.allKnow(ctx, r, fsm.NewestVersion); err != nil {
 				return err
 			}
-			settings.Version = fsm.FormatVersion
+			settings.Version = fsm.NewestVersion
 		}
-		s := n.sequencer.Load()
-		if s == nil {
-			return n.notLeader()
+		if err := n.applySettings(ctx, settings); err != nil || !change.StopFloor {
+			return err
 		}
-		b := route.Batch{Commands: []fsm.Command{{Kind: fsm.Cluster, Settings: settings}}}
-		return local{s}.Lease(ctx, b)[0].Err
+		return n.applySettings(ctx, fsm.Settings{StopFloor: true}) // only encodable after finalizing
 	})
+	if err == nil && change.Finalize {
+		return n.requireFinalized(ctx) // an older leader finalizes to its own version
+	}
+	return err
+}
+
+func (n *Node) applySettings(ctx context.Context, settings fsm.Settings) error {
+	s := n.sequencer.Load()
+	if s == nil {
+		return n.notLeader()
+	}
+	b := route.Batch{Commands: []fsm.Command{{Kind: fsm.Cluster, Settings: settings}}}
+	return local{s}.Lease(ctx, b)[0].Err
+}
+
+// requireFinalized fails unless the cluster uses this program's format version. It
+// guards requests that an older leader would ignore.
+func (n *Node) requireFinalized(ctx context.Context) error {
+	if n.machine.Version() < fsm.NewestVersion {
+		if err := n.catchUp(ctx); err != nil {
+			return err
+		}
+	}
+	if version := n.machine.Version(); version < fsm.NewestVersion {
+		return invalid.NotFinalized("", version, fsm.NewestVersion)
+	}
+	return nil
 }
 
 // allKnow reports which members don't know a version of log entries, or don't
@@ -95,12 +129,17 @@ func (n *Node) newSequencer(p *proposer) *leader.Sequencer {
 	if i.Promise.Stands {
 		bootstrap.EpochBase, bootstrap.Version = i.Promise.Cluster.EpochBase, i.Promise.Cluster.Version
 	}
+	epochs := epochMonitor{log: n.log, next: time.Now().Add(time.Minute)}
 	return leader.New(leader.Config{
-		Machine:   n.machine,
-		Clock:     n.cfg.Clock,
-		Propose:   p.propose,
+		Machine: n.machine,
+		Clock:   n.cfg.Clock,
+		Propose: func(entry []byte) <-chan leader.Outcome {
+			epochs.check(time.Now(), n.machine.HighestGranted())
+			return p.propose(entry)
+		},
 		Stalled:   n.guard.Stalled,
 		Bootstrap: bootstrap,
 		Fail:      n.fail,
+		Quota:     n.quota,
 	})
 }

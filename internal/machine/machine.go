@@ -54,6 +54,7 @@ type Machine struct {
 
 	counts    [fsm.Cluster + 1][fsm.Invalid + 1]atomic.Uint64 // commands, by kind and result
 	takeovers atomic.Uint64
+	highest   atomic.Uint64 // epoch that was granted or renewed
 
 	scratch []fsm.Result // of a follower's Apply; only the apply goroutine uses it
 }
@@ -149,6 +150,9 @@ func (m *Machine) count(results []fsm.Result) {
 	var counts [len(m.counts)][len(m.counts[0])]uint64
 	for i := range results {
 		counts[results[i].Kind][results[i].Code]++
+		if epoch := results[i].Record.Epoch; epoch > m.highest.Load() {
+			m.highest.Store(epoch)
+		}
 		if results[i].Previous.Epoch != 0 {
 			m.takeovers.Add(1)
 		}
@@ -182,6 +186,9 @@ func (m *Machine) Counts() []Count {
 	}
 	return out
 }
+
+// HighestGranted returns the highest epoch in the results since the node was opened.
+func (m *Machine) HighestGranted() uint64 { return m.highest.Load() }
 
 // Takeovers returns how many keys went to another owner after an expiry.
 func (m *Machine) Takeovers() uint64 { return m.takeovers.Load() }

@@ -1,0 +1,39 @@
+package quota
+
+import (
+	"errors"
+	"testing"
+
+	"example.com/tenure"
+)
+
+func TestAdmit(t *testing.T) {
+	for _, c := range []struct {
+		key            string
+		records, limit int
+		refused        bool
+	}{
+		{"job", 1 << 25, 0, false},
+		{"job", 99, 100, false},
+		{"job", 100, 100, true},
+		{"books/t/ann", 100, 100, true},
+		{"books/m", 100, 100, true},
+		{"books/planner", 100, 100, false},
+		{"books/m/r1/x", 4195, 100, false},
+		{"books/m/r1/x", 4196, 100, true},
+	} {
+		if err := Admit(c.key, c.records, c.limit); errors.Is(err, tenure.ErrQuota) != c.refused {
+			t.Errorf("%+v: %v", c, err)
+		}
+	}
+}
+
+func TestLimitFollowsRecordSize(t *testing.T) {
+	q := Quota{Bytes: 1_600_000}
+	if empty, long := q.Limit(0, 0), q.Limit(1000, 1_000_000); empty != 10_000 || long != 1601 {
+		t.Errorf("limit %d when empty and %d with long keys", empty, long)
+	}
+	if set, none := New(7).Limit(5, 1<<30), New(-1).Limit(5, 1<<30); set != 7 || none != 0 {
+		t.Errorf("explicit limit %d, disabled limit %d", set, none)
+	}
+}
