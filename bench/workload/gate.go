@@ -43,6 +43,7 @@ func (b *Bench) gateOf(ctx context.Context, clock tenure.Clock, suffix string) e
 		return err
 	}
 	work := func(context.Context) error { return nil }
+	monotonic := tenure.MonotonicClock()
 	var failed error
 	note := func(err error) {
 		if err != nil {
@@ -58,6 +59,8 @@ func (b *Bench) gateOf(ctx context.Context, clock tenure.Clock, suffix string) e
 		for _, s := range steps {
 			b.Results.Add(s.name+suffix, contender.Tenure, "ns", perCall(b.Gate, s.call))
 		}
+		b.Results.Add("gate/assert-held/relative"+suffix, contender.Tenure, "monotonic clock reads",
+			perCall(b.Gate, steps[1].call)/perCall(b.Gate, func() { monotonic.Now() }))
 		b.Results.Add("gate/clock/all-cores"+suffix, contender.Tenure, "ns", perCallOnAllCores(b.Gate, func() { clock.Now() }))
 		b.Results.Add("gate/assert-held/all-cores"+suffix, contender.Tenure, "ns", perCallOnAllCores(b.Gate, func() { _ = lease.AssertHeld() }))
 	}

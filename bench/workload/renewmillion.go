@@ -13,8 +13,8 @@ import (
 
 // renewMillion holds a million leases with a TTL of ten seconds by a hundred
 // holders, and counts what is lost. Meanwhile another client acquires and
-// releases a key of its own all the time. Then it doubles the number until some
-// are lost.
+// releases a key of its own all the time. Then it kills the leader. Last, it
+// doubles the number until some are lost.
 func (b *Bench) renewMillion(ctx context.Context) error {
 	// This process stands for a hundred, none of which has a heap like this.
 	defer debug.SetGCPercent(debug.SetGCPercent(400))
@@ -68,8 +68,9 @@ func (b *Bench) hold(ctx context.Context, system string, n int, d time.Duration,
 	}
 	if record {
 		m.add(b, system)
+		err = b.killUnderRenewals(ctx, c, w, system, min(d, 2*renewTTL))
 	}
-	return m.lost+m.fenced == 0, nil
+	return m.lost+m.fenced == 0, err
 }
 
 // A vigil is what was seen of servers whose leases were held.
