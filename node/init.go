@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"example.com/tenure"
+	"example.com/tenure/internal/httpapi"
 	"example.com/tenure/internal/outcome"
 )
 
@@ -47,4 +48,11 @@ func (n *Node) Init(ctx context.Context) (InitResult, error) {
 	}
 	i := n.identity()
 	return InitResult{ClusterID: i.ClusterID, Created: i.Promise.Stands}, nil
+}
+
+var _ httpapi.Initializer = backend{}
+
+func (b backend) InitCluster(ctx context.Context) (httpapi.InitResponse, error) {
+	result, err := b.Init(ctx)
+	return httpapi.InitResponse(result), err
 }
