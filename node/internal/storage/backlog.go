@@ -91,7 +91,7 @@ func (b *backlog) await(index uint64, over <-chan time.Time) error {
 		select {
 		case <-changed:
 		case <-over:
-			return errors.New("it takes too long")
+			return errors.New("timed out")
 		}
 	}
 }

@@ -17,6 +17,9 @@ import (
 // A process that is killed while it writes leaves a file that opens, and in it
 // everything that it said it had stored.
 func TestKilledWhileWriting(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	if dir := os.Getenv("STORAGE_TEST_WRITE"); dir != "" {
 		if err := writeForEver(t, dir); err != nil {
 			t.Fatal(err)

@@ -47,7 +47,7 @@ type disk struct{ dir string }
 func CheckThere(data Storage) error {
 	if d, ok := data.(disk); ok {
 		if _, err := os.Stat(filepath.Join(d.dir, formatName)); err != nil {
-			return fmt.Errorf("%s: it is no node's data folder: %w", d.dir, err)
+			return fmt.Errorf("%s: not a node data directory: %w", d.dir, err)
 		}
 	}
 	return nil
@@ -113,10 +113,10 @@ func (d disk) ensure() error {
 		return d.checkFormat()
 	}
 	if !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("%s: can't be looked at: %w", path, err)
+		return fmt.Errorf("%s: stat failed: %w", path, err)
 	}
 	if d.halfFilled() {
-		return fmt.Errorf("%s: a restore into it was broken off: restore it again, or empty the folder", d.dir)
+		return fmt.Errorf("%s: a restore was interrupted: restore it again", d.dir)
 	}
 	if err := d.checkUnused(path); err != nil {
 		return err
@@ -135,7 +135,7 @@ func (d disk) sync() error {
 			return nil // which whoever opens it reports
 		}
 		if err != nil {
-			return fmt.Errorf("%s: can't be looked at: %w", path, err)
+			return fmt.Errorf("%s: stat failed: %w", path, err)
 		}
 		if entry.IsDir() {
 			return SyncFolder(path)
@@ -193,7 +193,7 @@ func (d disk) make(votes string) error {
 	}
 	for _, folder := range []string{log, filepath.Join(d.dir, snapshotsName)} {
 		if err := os.MkdirAll(folder, 0o700); err != nil {
-			return fmt.Errorf("%s: can't be made: %w", folder, err)
+			return fmt.Errorf("%s: cannot be created: %w", folder, err)
 		}
 	}
 	first, err := makeSegment(log, 1, segmentSize)
@@ -211,7 +211,7 @@ func (d disk) make(votes string) error {
 		return fmt.Errorf("%s: left by an interrupted start, can't be removed: %w", fresh, err)
 	}
 	if err := makeVotes(fresh); err != nil {
-		return fmt.Errorf("%s: can't be made: %w", fresh, err)
+		return fmt.Errorf("%s: cannot be created: %w", fresh, err)
 	}
 	if err := SyncFolder(d.dir); err != nil {
 		return err
@@ -281,7 +281,7 @@ func (d disk) vacate() error {
 		if name == lockName || name == lostName || name == blockerName || name == restoringName || d.halfFilled() && slices.Contains(parts, name) {
 			continue
 		}
-		return &tenure.InvalidError{Field: "dir", Value: fmt.Sprintf("%q", d.dir), Bound: fmt.Sprintf("a new or an empty folder: it has %s in it", name)}
+		return &tenure.InvalidError{Field: "dir", Value: fmt.Sprintf("%q", d.dir), Bound: fmt.Sprintf("a new or empty directory, but it contains %s", name)}
 	}
 	for _, name := range slices.Concat(parts, []string{restoringName}) {
 		if err := os.RemoveAll(filepath.Join(d.dir, name)); err != nil {
@@ -295,7 +295,7 @@ func (d disk) vacate() error {
 const lockWait = time.Second
 
 func errInUse(path string) error {
-	return fmt.Errorf("%s: in use by another process: stop it, or choose another data folder", path)
+	return fmt.Errorf("%s: in use by another process: stop it, or choose another data directory", path)
 }
 
 // makeFolder makes the data folder, and those above it, on disk.
@@ -310,7 +310,7 @@ func makeFolder(dir string) error {
 		}
 	}
 	if err := os.Mkdir(dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
-		return fmt.Errorf("%s: the data folder can't be made: %w", dir, err)
+		return fmt.Errorf("%s: cannot create the data directory: %w", dir, err)
 	}
 	return SyncFolder(above)
 }
@@ -322,7 +322,7 @@ func SyncFolder(dir string) error { return osfile.SyncDir(dir) }
 func writeSynced(path string, content []byte) error {
 	file, err := os.OpenFile(path, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
 	if err != nil {
-		return fmt.Errorf("%s: can't be made: %w", path, err)
+		return fmt.Errorf("%s: cannot be created: %w", path, err)
 	}
 	_, err = file.Write(content)
 	if err == nil {

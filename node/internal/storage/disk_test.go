@@ -133,7 +133,7 @@ func TestFillBrokenOff(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if _, err := openChecked(t, dir); err == nil || !strings.Contains(err.Error(), "restore it again, or empty the folder") {
+		if _, err := openChecked(t, dir); err == nil || !strings.Contains(err.Error(), "a restore was interrupted") {
 			t.Errorf("broken off after %d moves, it is opened: %v", moved, err)
 		}
 		if err := fillTo(dir, 40); err != nil {

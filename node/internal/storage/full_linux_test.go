@@ -18,6 +18,9 @@ import (
 // acknowledged before is there once there is room again, and a start needs no
 // more than that.
 func TestFullDisk(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	disk := t.TempDir()
 	if err := syscall.Mount("tmpfs", disk, "tmpfs", 0, "size=24m"); err != nil {
 		t.Skipf("no small disk to fill: %v", err)
@@ -77,6 +80,9 @@ func TestFullDisk(t *testing.T) {
 // An embedder that leaks file descriptors has all of them just when the log needs
 // its next file.
 func TestLackOfFilesStopsNothing(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	g, err := openChecked(t, filepath.Join(quickDir(t), "data"))
 	if err != nil {
 		t.Fatal(err)

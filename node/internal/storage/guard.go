@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"example.com/tenure"
+	"example.com/tenure/internal/exposition"
 )
 
 // DefaultStallAfter is the default of [GuardConfig.StallAfter].
@@ -147,12 +148,12 @@ func (g *Guarded) watched(op string, f func() error) error {
 		began := time.Now()
 		late := time.AfterFunc(g.cfg.StallAfter, func() {
 			if g.stalls.Add(1) == 1 {
-				g.cfg.Logger.Warn("the disk does not answer, or the process has no file descriptor left: this node keeps silent until that is over", "operation", op)
+				g.cfg.Logger.Warn("disk stalled or file descriptors exhausted; node is paused", "operation", op)
 			}
 		})
 		defer func() {
 			if !late.Stop() && g.stalls.Add(-1) == 0 {
-				g.cfg.Logger.Warn("the disk answers again", "after", time.Since(began).Round(time.Millisecond), "operation", op)
+				g.cfg.Logger.Warn("disk recovered", "after", time.Since(began).Round(time.Millisecond), "operation", op)
 			}
 		}()
 		return f()
@@ -248,7 +249,7 @@ func (g *Guarded) Close() error {
 	case err := <-closing:
 		return err
 	case <-deadline.C:
-		return fmt.Errorf("%s: left open, because a call into it hangs: it can't be opened again before this process ends", g.inner.Name)
+		return fmt.Errorf("%s: left open, because a call into it hangs: it can't be opened again before this process exits", g.inner.Name)
 	}
 }
 
@@ -309,8 +310,9 @@ type WriteStats struct {
 }
 
 type writeStats struct {
-	mu  sync.Mutex
-	sum WriteStats
+	mu        sync.Mutex
+	sum       WriteStats
+	durations exposition.Histogram
 }
 
 func (s *writeStats) note(logs []*raft.Log, took time.Duration) {
@@ -322,7 +324,11 @@ func (s *writeStats) note(logs []*raft.Log, took time.Duration) {
 		s.sum.Bytes += uint64(len(log.Data))
 	}
 	s.sum.Total += took
+	s.durations.Observe(took)
 }
+
+// WriteDurations returns the distribution of the time that writes of entries took.
+func (g *Guarded) WriteDurations() *exposition.Histogram { return &g.writes.durations }
 
 // WriteStats returns the counts so far.
 func (g *Guarded) WriteStats() WriteStats {

@@ -140,7 +140,7 @@ func (g *Guarded) deleteEntries(min, max uint64) error {
 		return err
 	}
 	if min > first && max < last {
-		return fmt.Errorf("entries %d to %d are in the midst of the log, %d to %d", min, max, first, last)
+		return fmt.Errorf("entries %d to %d are in the middle of the log, %d to %d", min, max, first, last)
 	}
 	if max >= last {
 		g.truncated.Store(true)

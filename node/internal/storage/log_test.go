@@ -125,7 +125,7 @@ func TestLogKeepsItsInvariants(t *testing.T) {
 	}{
 		"a hole":                  {func(log raft.LogStore) error { return log.StoreLog(command(22, 1)) }, "entry 22 does not follow the last one, 20"},
 		"an entry again":          {func(log raft.LogStore) error { return log.StoreLog(command(20, 1)) }, "entry 20 does not follow the last one, 20"},
-		"a deletion in the midst": {func(log raft.LogStore) error { return log.DeleteRange(12, 18) }, "are in the midst of the log, 10 to 20"},
+		"a deletion in the midst": {func(log raft.LogStore) error { return log.DeleteRange(12, 18) }, "are in the middle of the log, 10 to 20"},
 	}
 	for name, c := range cases {
 		t.Run(name, func(t *testing.T) {

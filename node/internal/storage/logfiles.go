@@ -129,7 +129,7 @@ func (l *logFiles) load(number uint64) (ended bool, err error) {
 	}
 	s.size = len(b)
 	if len(b) < segmentHead || !bytes.HasPrefix(b, encodeHead(number, len(b))) {
-		return false, damaged("it does not begin as it should, or was cut short")
+		return false, damaged("invalid header, or it was cut short")
 	}
 	reach, ended := int(binary.BigEndian.Uint64(b[headReach:])), b[headReach+8] != 0
 	if !bytes.HasPrefix(b[headReach:], encodeReach(number, reach, ended)) || reach > len(b) {
@@ -158,7 +158,7 @@ func (l *logFiles) load(number uint64) (ended bool, err error) {
 	}
 	_, err = file.WriteAt(make([]byte, end-l.at), int64(l.at))
 	if err = errors.Join(err, l.sync(file)); err != nil {
-		return false, fmt.Errorf("%s: what a crash left can't be wiped away: %w", path, err)
+		return false, fmt.Errorf("%s: cannot erase a torn write: %w", path, err)
 	}
 	return false, nil
 }

@@ -147,7 +147,7 @@ func (l memoryLog) DeleteRange(from, to uint64) error {
 		case to == m.last():
 			m.entries = slices.Delete(m.entries, int(from-m.first), len(m.entries))
 		default:
-			return fmt.Errorf("entries %d to %d are in the midst of the log", from, to)
+			return fmt.Errorf("entries %d to %d are in the middle of the log", from, to)
 		}
 		return nil
 	})

@@ -10,6 +10,9 @@ import (
 // A real Raft on a real disk comes back with what it had, from its snapshot and
 // the log after it.
 func TestRaftOnDisk(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	n := &clusterNode{t: t, id: "n1", faults: &faults{}, storage: Disk(quickDir(t))}
 	n.open()
 	s := n.guard.ForRaft()

@@ -29,7 +29,7 @@ func makeSegment(folder string, number uint64, size int) (*segment, error) {
 	path := segmentPath(folder, number)
 	file, err := os.OpenFile(path, os.O_CREATE|os.O_TRUNC|os.O_RDWR, 0o600)
 	if err != nil {
-		return nil, fmt.Errorf("%s: can't be made: %w", path, err)
+		return nil, fmt.Errorf("%s: cannot be created: %w", path, err)
 	}
 	err = allocate(file, int64(size))
 	if err == nil {
@@ -45,7 +45,7 @@ func makeSegment(folder string, number uint64, size int) (*segment, error) {
 		err = SyncFolder(folder)
 	}
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("%s: can't be made: %w", path, err), file.Close(), os.Remove(path))
+		return nil, errors.Join(fmt.Errorf("%s: cannot be created: %w", path, err), file.Close(), os.Remove(path))
 	}
 	return &segment{number, file, size}, nil
 }

@@ -5,6 +5,8 @@ import (
 	"fmt"
 
 	"github.com/hashicorp/raft"
+
+	"example.com/tenure/internal/osfile"
 )
 
 // A Storage keeps the state of one node across its closing and opening again.
@@ -78,6 +80,9 @@ type DamageError struct {
 func (e *DamageError) Error() string {
 	return fmt.Sprintf("%s is damaged: %s: %s", e.Name, e.What, adviseJoin)
 }
+
+// Is matches [osfile.ErrDamaged].
+func (e *DamageError) Is(target error) bool { return target == osfile.ErrDamaged }
 
 // A RejectedError says why entries were not stored although nothing is wrong
 // with this node: they were damaged before they came here.

@@ -123,7 +123,7 @@ func (v *votes) do(f func() error) error {
 // Close closes the file, unless a call has panicked.
 func (v *votes) Close() error {
 	if v.torn.Load() {
-		return fmt.Errorf("%s: left open, because a call into it panicked: it can't be opened again before this process ends", v.path)
+		return fmt.Errorf("%s: left open, because a call into it panicked: it can't be opened again before this process exits", v.path)
 	}
 	return v.BoltStore.Close()
 }
