@@ -2,15 +2,17 @@ package migrate
 
 import (
 	"encoding/binary"
-	"errors"
+	"fmt"
 	"hash/crc32"
+
+	"example.com/tenure/internal/osfile"
 )
 
 var (
 	castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-	errChecksum  = errors.New("checksum mismatch")
-	errTruncated = errors.New("unexpected end of data")
+	errChecksum  = fmt.Errorf("%w: checksum mismatch", osfile.ErrDamaged)
+	errTruncated = fmt.Errorf("%w: unexpected end of data", osfile.ErrDamaged)
 )
 
 // A cursor reads varints and byte strings. After an error it returns zero values.
