@@ -45,12 +45,12 @@ func parseFleet(args []string, stderr io.Writer) (*fleetRun, error) {
 	replicas := flags.Int("replicas", 3, "number of replicas")
 	listen := flags.String("listen", "127.0.0.1:7501", "HOST:PORT of the first replica's node; the others use the next ports")
 	http := flags.String("http", "127.0.0.1:8001", "HOST:PORT of the first replica's API; the others use the next ports")
-	flags.StringVar(&run.cfg.Dir, "dir", "", "folder for data, ledgers and logs (default: a new temporary one)")
+	flags.StringVar(&run.cfg.Dir, "dir", "", "directory for data, ledgers and logs (default: a new temporary one)")
 	flags.IntVar(&run.cfg.Tenants, "tenants", 100, "number of tenants")
 	flags.DurationVar(&run.cfg.TTL, "ttl", 3*time.Second, "TTL of the leases")
 	flags.IntVar(&run.writers, "writers", 8, "number of writers")
-	flags.DurationVar(&run.restart, "restart", 10*time.Second, "how long a replica that you killed stays away")
-	flags.DurationVar(&run.kill9, "kill9", 0, "kill a replica with kill -9 again and again for so long, then check the ledgers and end")
+	flags.DurationVar(&run.restart, "restart", 10*time.Second, "delay before a killed replica restarts")
+	flags.DurationVar(&run.kill9, "kill9", 0, "kill replicas repeatedly for this long, then verify the ledgers and exit")
 	flags.BoolVar(&run.freeze, "freeze", false, "with -kill9: also freeze replicas, for longer than a TTL")
 	if err := parse(flags, args); err != nil {
 		return nil, err

@@ -24,6 +24,9 @@ import (
 // owner at a time, and what was acknowledged is in its ledger for good.
 // JEPSENLITE_DURATION=5m makes it longer.
 func TestUnderFaults(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	const tenants, ttl = 8, 2 * time.Second
 	jepsenlite.Run(t, jepsenlite.Config{
 		Fleet: newLedgerFleet(t, tenants, ttl), Ports: 2, // the node's and the API's

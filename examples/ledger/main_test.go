@@ -115,6 +115,9 @@ func checkLedgers(t *testing.T, f *demo.Fleet, cfg demo.Config, l *demo.Load) de
 // The goal: whichever process is killed or frozen and when, every acknowledged
 // entry is there, once, in order, and no read lacks one.
 func TestKill9(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	d := killTime
 	if text := os.Getenv("LEDGER_KILL9"); text != "" {
 		var err error
@@ -147,6 +150,9 @@ func TestKill9(t *testing.T) {
 // The goal: a replica that is told to end hands its tenants over, so that none
 // waits for a TTL, and so does one that comes back.
 func TestRollingRestart(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	const ttl, shorter = 60 * time.Second, 20 * time.Second
 	cfg := newConfig(t, ttl)
 	f := start(t, cfg)
@@ -183,6 +189,9 @@ func TestRollingRestart(t *testing.T) {
 // The goal: the documented command starts a fleet, says how to kill a replica,
 // and ends with a verdict.
 func TestFleetCommand(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	t.Setenv(asReplica, "1")
 	cfg := newConfig(t, 0)
 	first := cfg.Peers[0]

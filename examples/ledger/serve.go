@@ -6,13 +6,12 @@ import (
 	"flag"
 	"fmt"
 	"io"
-	"strings"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 
-	"example.com/tenure"
 	"example.com/tenure/examples/ledger/replica"
+	"example.com/tenure/internal/input"
 )
 
 // closeTime is how long a replica may take to hand its tenants over and stop.
@@ -23,28 +22,37 @@ func runReplica(ctx context.Context, args []string, stdin io.Reader, stderr io.W
 	flags := flag.NewFlagSet("ledger", flag.ContinueOnError)
 	flags.SetOutput(stderr)
 	var cfg replica.Config
-	flags.StringVar(&cfg.ID, "id", "", "name of this replica, one of those in -peers")
-	peers := flags.String("peers", "", "all replicas: r1=HOST:PORT/HOST:PORT,... with the addresses of the node and of the API")
-	dial := flags.String("dial", "", "replicas that this one reaches elsewhere than at their address in -peers, in the same form")
-	flags.StringVar(&cfg.Data, "data", "", "folder of the node's data, this replica's own")
-	flags.StringVar(&cfg.Ledgers, "ledgers", "", "folder of the ledgers, shared by the fleet")
+	var peers, dial input.List
+	flags.StringVar(&cfg.ID, "id", "", "name of this replica, as listed in -peers")
+	flags.Var(&peers, "peers", "all replicas with their node and API addresses: `ID=HOST:PORT/HOST:PORT,...`")
+	flags.Var(&dial, "dial", "addresses to dial instead of those in -peers: `ID=HOST:PORT/HOST:PORT,...`")
+	flags.StringVar(&cfg.Listen, "listen", "", "listen address of the node (default: as in -peers)")
+	flags.StringVar(&cfg.HTTP, "http", "", "listen address of the API (default: as in -peers)")
+	flags.StringVar(&cfg.Data, "data", "", "data directory of this replica's node")
+	flags.StringVar(&cfg.Ledgers, "ledgers", "", "directory of the ledgers, shared by all replicas")
 	flags.IntVar(&cfg.Tenants, "tenants", 100, "number of tenants")
 	flags.DurationVar(&cfg.TTL, "ttl", 10*time.Second, "TTL of the leases")
-	flags.DurationVar(&cfg.Quiet, "quiet", 0, "how long the fleet has to have been the same before tenants are moved for balance (default: a minute)")
-	whileStdin := flags.Bool("while-stdin", false, "stop when standard input ends, as it does when the process that started this one dies")
+	flags.DurationVar(&cfg.Margin, "margin", 0, "how long before its lease expires a replica stops serving (default: 10% of the TTL)")
+	flags.DurationVar(&cfg.Quiet, "quiet", 0, "how long the fleet must be stable before it rebalances (default 1m)")
+	logLevel := flags.String("log-level", "info", "trace, debug, info, warn, error or off")
+	whileStdin := flags.Bool("while-stdin", false, "stop when standard input is closed")
 	if err := parse(flags, args); err != nil {
 		return err
 	}
-	var err error
-	if cfg.Peers, err = parsePeers(*peers); err != nil {
+	level, err := input.Choice("log-level", *logLevel, "trace", "debug", "info", "warn", "error", "off")
+	if err != nil {
 		return err
 	}
-	if *dial != "" {
-		if cfg.Dial, err = parsePeers(*dial); err != nil {
+	cfg.Listen, cfg.HTTP = input.TrimAddr(cfg.Listen), input.TrimAddr(cfg.HTTP)
+	if cfg.Peers, err = replica.ParsePeers(peers.String()); err != nil {
+		return err
+	}
+	if len(dial) > 0 {
+		if cfg.Dial, err = replica.ParsePeers(dial.String()); err != nil {
 			return fmt.Errorf("-dial: %w", err)
 		}
 	}
-	cfg.Logger = hclog.New(&hclog.LoggerOptions{Name: cfg.ID, Level: hclog.Info, Output: stderr})
+	cfg.Logger = hclog.New(&hclog.LoggerOptions{Name: cfg.ID, Level: hclog.LevelFromString(level), Output: stderr})
 	if *whileStdin {
 		var stop context.CancelFunc
 		ctx, stop = context.WithCancel(ctx)
@@ -57,21 +65,6 @@ func runReplica(ctx context.Context, args []string, stdin io.Reader, stderr io.W
 	return serve(ctx, cfg)
 }
 
-// parsePeers reads a list like r1=HOST:PORT/HOST:PORT,r2=..., where the first
-// address of a replica is that of its node and the second that of its API.
-func parsePeers(list string) ([]replica.Peer, error) {
-	var peers []replica.Peer
-	for _, item := range strings.Split(list, ",") {
-		id, addrs, ok := strings.Cut(item, "=")
-		nodeAddr, httpAddr, both := strings.Cut(addrs, "/")
-		if !ok || !both || id == "" || nodeAddr == "" || httpAddr == "" {
-			return nil, &tenure.InvalidError{Field: "peers", Value: fmt.Sprintf("%q", item), Bound: "ID=HOST:PORT/HOST:PORT, the addresses of the node and of the API"}
-		}
-		peers = append(peers, replica.Peer{ID: id, Node: nodeAddr, HTTP: httpAddr})
-	}
-	return peers, nil
-}
-
 func serve(ctx context.Context, cfg replica.Config) error {
 	r, err := replica.Open(ctx, cfg)
 	if err != nil {
@@ -80,7 +73,7 @@ func serve(ctx context.Context, cfg replica.Config) error {
 	var failure error
 	select {
 	case <-ctx.Done():
-		cfg.Logger.Info("leaving: the tenants are handed over")
+		cfg.Logger.Info("shutting down; handing over tenants")
 	case <-r.Done():
 		failure = fmt.Errorf("the node stopped: %w", r.Err())
 	}

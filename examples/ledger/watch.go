@@ -82,7 +82,7 @@ func (r *fleetRun) attend(ctx context.Context, i int) {
 func (r *fleetRun) tenants(ctx context.Context) string {
 	status, err := r.running.Status(ctx)
 	if err != nil {
-		return "no replica answers for the fleet"
+		return "no replica responds"
 	}
 	parts := make([]string, 0, len(r.cfg.Peers)+1)
 	for _, p := range r.cfg.Peers {

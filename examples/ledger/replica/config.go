@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"example.com/tenure"
+	"example.com/tenure/internal/input"
 	"example.com/tenure/node"
 )
 
@@ -18,6 +19,9 @@ type Config struct {
 	ID    string // the replica's name, one of those in Peers
 	Peers []Peer // all replicas of the fleet, the same list on each
 
+	Listen string // listen address of the node; "" is the one in Peers
+	HTTP   string // listen address of the API; "" is the one in Peers
+
 	// Dial has the replicas that this one reaches elsewhere than at their
 	// address in Peers: through a proxy, say.
 	Dial []Peer
@@ -26,8 +30,9 @@ type Config struct {
 	Ledgers string // folder of the ledgers, shared by the fleet
 	Tenants int    // how many tenants there are
 
-	TTL   time.Duration // of the leases; 0 is holder.DefaultTTL
-	Quiet time.Duration // see fleet.Config
+	TTL    time.Duration // of the leases; 0 is holder.DefaultTTL
+	Margin time.Duration // of the leases; 0 is 10% of the TTL
+	Quiet  time.Duration // see fleet.Config
 
 	Logger hclog.Logger // nil is silence
 }
@@ -49,6 +54,26 @@ func FormatPeers(peers []Peer) string {
 	return strings.Join(items, ",")
 }
 
+// ParsePeers is the inverse of [FormatPeers].
+func ParsePeers(list string) ([]Peer, error) {
+	invalid := func(text string) error {
+		return &tenure.InvalidError{Field: "peers", Value: fmt.Sprintf("%q", text), Bound: "ID=HOST:PORT/HOST:PORT, the addresses of the node and of the API"}
+	}
+	var peers []Peer
+	for _, item := range input.Split(list) {
+		id, addrs, _ := strings.Cut(item, "=")
+		nodeAddr, httpAddr, _ := strings.Cut(addrs, "/")
+		if id == "" || nodeAddr == "" || httpAddr == "" {
+			return nil, invalid(item)
+		}
+		peers = append(peers, Peer{ID: id, Node: nodeAddr, HTTP: httpAddr})
+	}
+	if len(peers) == 0 {
+		return nil, invalid(list)
+	}
+	return peers, nil
+}
+
 // Tenants returns the names of a fleet's tenants.
 func Tenants(n int) []string {
 	names := make([]string, n)
@@ -67,7 +92,7 @@ func (c Config) validate() (Config, error) {
 	case c.Tenants < 1:
 		return c, &tenure.InvalidError{Field: "tenants", Value: fmt.Sprint(c.Tenants), Bound: "at least 1"}
 	case c.Ledgers == "":
-		return c, &tenure.InvalidError{Field: "ledgers", Value: `""`, Bound: "a folder that the fleet shares"}
+		return c, &tenure.InvalidError{Field: "ledgers", Value: `""`, Bound: "a directory that all replicas share"}
 	}
 	for _, p := range c.Dial {
 		if _, ok := peer(c.Peers, p.ID); !ok {
@@ -79,7 +104,7 @@ func (c Config) validate() (Config, error) {
 
 func (c Config) node() node.Config {
 	self, _ := peer(c.Peers, c.ID)
-	cfg := node.Config{ID: c.ID, Listen: self.Node, Dir: c.Data, Logger: c.Logger.Named("node"), Network: c.network()}
+	cfg := node.Config{ID: c.ID, Listen: cmp.Or(c.Listen, self.Node), Advertise: self.Node, Dir: c.Data, Logger: c.Logger.Named("node"), Network: c.network()}
 	for _, p := range c.Peers {
 		cfg.Peers = append(cfg.Peers, node.Peer{ID: p.ID, Addr: p.Node})
 	}

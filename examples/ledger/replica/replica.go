@@ -4,6 +4,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -19,6 +20,8 @@ import (
 	"example.com/tenure/node"
 )
 
+const fleetName = "ledger"
+
 // A Replica is a running process of the service.
 type Replica struct {
 	id     string
@@ -32,7 +35,7 @@ type Replica struct {
 type ledger struct {
 	*store.Ledger
 	tenant string
-	epoch  uint64
+	lease  *holder.Lease
 }
 
 // Open starts a replica. In a new fleet it returns when all replicas have been
@@ -43,7 +46,7 @@ func Open(ctx context.Context, cfg Config) (*Replica, error) {
 		return nil, err
 	}
 	public, _ := peer(cfg.Peers, cfg.ID)
-	listener, err := net.Listen("tcp", public.HTTP)
+	listener, err := net.Listen("tcp", cmp.Or(cfg.HTTP, public.HTTP))
 	if err != nil {
 		return nil, fmt.Errorf("listen for the API: %w", err)
 	}
@@ -51,15 +54,19 @@ func Open(ctx context.Context, cfg Config) (*Replica, error) {
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("start the node: %w", err), listener.Close())
 	}
-	ledgers, self := store.New(cfg.Ledgers), cfg.network()
+	ledgers, err := openStore(ctx, n, cfg)
+	if err != nil {
+		return nil, errors.Join(err, n.Close(), listener.Close())
+	}
+	self := cfg.network()
 	f, err := fleet.Join(ctx, fleet.Config[*ledger]{
-		Name: "ledger", Cluster: n, Replica: cfg.ID, Addr: public.HTTP, Tenants: fleet.Fixed(Tenants(cfg.Tenants)...),
+		Name: fleetName, Cluster: n, Replica: cfg.ID, Addr: public.HTTP, Tenants: fleet.Fixed(Tenants(cfg.Tenants)...),
 		Open: func(ctx context.Context, tenant string, lease *holder.Lease) (*ledger, error) {
-			l, err := ledgers.Open(ctx, tenant, lease)
-			return &ledger{l, tenant, lease.Epoch()}, err
+			l, err := ledgers.open(ctx, tenant, lease)
+			return &ledger{l, tenant, lease}, err
 		},
 		Close: func(l *ledger) error { return l.Close() },
-		TTL:   cfg.TTL, Quiet: cfg.Quiet, Logger: cfg.Logger.Named("fleet"),
+		TTL:   cfg.TTL, Margin: cfg.Margin, Quiet: cfg.Quiet, Logger: cfg.Logger.Named("fleet"),
 		Transport: &http.Transport{MaxIdleConnsPerHost: 64, DialContext: func(ctx context.Context, _, addr string) (net.Conn, error) {
 			ctx, cancel := context.WithTimeout(ctx, time.Second)
 			defer cancel()
@@ -73,6 +80,7 @@ func Open(ctx context.Context, cfg Config) (*Replica, error) {
 	mux := http.NewServeMux()
 	mux.Handle("POST /tenants/{tenant}/entries", f.Handle(fleet.PathValue("tenant"), r.append))
 	mux.Handle("GET /tenants/{tenant}/entries", f.Handle(fleet.PathValue("tenant"), r.entries))
+	mux.HandleFunc("DELETE /tenants/{tenant}/entries", r.delete)
 	mux.HandleFunc("GET /status", func(w http.ResponseWriter, _ *http.Request) { answer(w, http.StatusOK, f.Status()) })
 	r.server = &http.Server{Handler: mux, ReadHeaderTimeout: 10 * time.Second}
 	go func() { r.served <- r.server.Serve(listener) }()
@@ -146,7 +154,7 @@ func (r *Replica) entries(w http.ResponseWriter, req *http.Request, l *ledger) e
 	if err != nil {
 		return err
 	}
-	return answer(w, http.StatusOK, Reading{Tenant: l.tenant, Epoch: l.epoch, Replica: r.id, Entries: entries})
+	return answer(w, http.StatusOK, Reading{Tenant: l.tenant, Epoch: l.lease.Epoch(), Replica: r.id, Entries: entries})
 }
 
 func answer(w http.ResponseWriter, status int, content any) error {

@@ -16,6 +16,7 @@ import (
 	"example.com/tenure/examples/ledger/demo"
 	"example.com/tenure/examples/ledger/replica"
 	"example.com/tenure/internal/leaktest"
+	"example.com/tenure/internal/released"
 )
 
 func TestMain(m *testing.M) { leaktest.Main(m) }
@@ -33,6 +34,9 @@ const groupTenants = 30
 
 // newGroup starts a fleet and waits until it serves all tenants.
 func newGroup(t *testing.T) *group {
+	if testing.Short() {
+		t.Skip("runs replicas in real time")
+	}
 	t.Helper()
 	peers, err := demo.FreePeers(3)
 	if err != nil {
@@ -247,5 +251,52 @@ func TestBadConfig(t *testing.T) {
 		if _, err := replica.Open(t.Context(), cfg); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
 		}
+	}
+}
+
+func TestDelete(t *testing.T) {
+	g := newGroup(t)
+	g.append(0, "tenant-002", "kept")
+	for i := range g.peers {
+		ack := g.append(i, "tenant-001", "a")
+		status, body := g.call(i, "DELETE", "/tenants/tenant-001/entries", "")
+		if want := fmt.Sprintf(`{"forgotten_at_epoch":%d}`, ack.Epoch); status != http.StatusOK || body != want {
+			t.Fatalf("DELETE: %d %s, want %s", status, body, want)
+		}
+		if got := g.read(i, "tenant-001"); len(got.Entries) != 0 || got.Epoch <= ack.Epoch {
+			t.Errorf("after DELETE: %+v", got)
+		}
+	}
+	if got := g.read(0, "tenant-002"); len(got.Entries) != 1 {
+		t.Errorf("another tenant has %+v", got)
+	}
+}
+
+func TestReleasedLedgers(t *testing.T) {
+	if testing.Short() {
+		t.Skip("runs replicas in real time")
+	}
+	for release, entries := range map[string][]int{"68f3dd0": {4, 1, 0}, "5a35312": {4, 4, 4}} {
+		t.Run(release, func(t *testing.T) {
+			peers, err := demo.FreePeers(1)
+			if err != nil {
+				t.Fatal(err)
+			}
+			g := &group{t: t, dir: released.Extract(t, release), peers: peers, replicas: make([]*replica.Replica, 1)}
+			defer g.http.CloseIdleConnections()
+			defer g.end()
+			for range 2 {
+				g.open(0)
+				g.await("all tenants are served", func() bool { return g.settled(1) })
+				for i, tenant := range replica.Tenants(3) {
+					if got := g.read(0, tenant); len(got.Entries) != entries[i] {
+						t.Errorf("got %+v, want %d entries", got, entries[i])
+					}
+				}
+				g.call(0, "DELETE", "/tenants/tenant-001/entries", "")
+				entries[1] = 0
+				g.close(0)
+			}
+		})
 	}
 }

@@ -12,6 +12,9 @@ import (
 // there for good. All such schedules are tried, because chance seldom draws the
 // one in which the writer's look falls between two takeovers.
 func TestWriterFrozenEverywhere(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	const writing, opening = 5, 20 // operations of an append, and of a takeover
 	for before := range writing + 1 {
 		for first := range opening + 1 {
@@ -102,6 +105,9 @@ func newWriter(t *testing.T) (*world, *process) {
 // acknowledged is there afterwards, whether of what was not synced all survives,
 // nothing, or every other piece.
 func TestPowerCutEverywhere(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	const operations = 26 // of a takeover and an append
 	mishaps := []verdict{{}, {fail: true, part: 50}, {fail: true, done: true, part: 100}}
 	fates := []func() fate{keeps(1, 1), keeps(0, 1), keeps(1, 2)}
