@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
+
 	"example.com/tenure"
 	"example.com/tenure/holder"
 	"example.com/tenure/internal/fleet/state"
@@ -46,7 +48,7 @@ func (f *Fleet[T]) adopt() {
 		defer cancel()
 		for i, got := range f.holder.Adopt(ctx, tenures, f.leaseOptions()) {
 			if got.Err == nil {
-				f.work.Go(func() { f.finish(names[i], takings[i], f.open(names[i], got.Lease)) })
+				f.openers.Go(func() { f.finish(names[i], takings[i], f.open(names[i], got.Lease)) })
 				continue
 			}
 			f.taken(names[i], takings[i])
@@ -165,7 +167,7 @@ func (f *Fleet[T]) finish(name string, t *taking, err error) {
 	}
 	f.mu.Unlock()
 	if err != nil && !errors.Is(err, tenure.ErrHeld) && !errors.Is(err, context.Canceled) {
-		f.cfg.Logger.Warn("a tenant could not be taken over", "tenant", name, "error", err)
+		f.tenantLog.Log(hclog.Warn, "failed to take a tenant", name, err)
 	}
 }
 

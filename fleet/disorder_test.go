@@ -277,6 +277,7 @@ func (d *disorder) strike(r *replica) *replica {
 // twice, and each Open that succeeds has its Close. When nothing happens any more
 // all tenants are served soon, in the end evenly, and nothing is left behind.
 func TestDisorder(t *testing.T) {
+	skipIfShort(t)
 	seed := rand.Uint64() // put one here to see nearly the same again
 	virtual(t, func(t *testing.T) {
 		w := newWorld(t, 30)

@@ -21,12 +21,13 @@ func (f *Fleet[T]) Drain(ctx context.Context) error {
 	defer f.markDrained()
 	patience := time.NewTimer(f.cfg.Patience)
 	defer patience.Stop()
+	dismissed := -1 // the value of f.opens when all tenants were last given up
 	for least, fell := math.MaxInt, time.Now(); ; {
 		f.mu.Lock()
-		left, changed := len(f.taking), f.nextChange("")
-		for _, p := range f.openTenants {
-			if !p.abandoned || time.Now().Before(p.free) { // else nothing more can be done for it here
-				left++
+		left, changed, opens := len(f.taking)+len(f.openTenants), f.nextChange(""), f.opens
+		for p := range f.abandoned {
+			if !time.Now().Before(p.free) { // nothing more can be done for it here
+				left--
 			}
 		}
 		alone := !f.table.AnyTarget(f.me)
@@ -38,7 +39,8 @@ func (f *Fleet[T]) Drain(ctx context.Context) error {
 			least, fell = left, time.Now()
 			patience.Reset(f.cfg.Patience)
 		}
-		if alone {
+		if alone && opens != dismissed {
+			dismissed = opens
 			f.giveUpAll()
 		}
 		select {

@@ -36,6 +36,9 @@ type Fleet[T any] struct {
 	reannounce   chan struct{} // holds a token if attrs have changed
 	work         *task.Group
 	planner      *planner.Planner
+	openers      *task.Pool // for tenants that arrive in bulk
+	closers      *task.Pool
+	tenantLog    *task.SummaryLog
 	woken        chan struct{} // holds a token if there may be tenants to take
 	opening      chan struct{} // as many places as tenants may be opened at once
 
@@ -46,9 +49,11 @@ type Fleet[T any] struct {
 	joined      bool       // the mode was checked, so the replica may take tenants
 	demand      *demand    // nil unless the tenants are OnDemand
 	waiting     map[string]waiters
-	bars        map[string]int // that this replica holds, by tenant
-	watching    tenure.Watch   // that the table is kept by; nil while it is made anew
-	ready       chan struct{}  // closed once the table is there
+	bars        map[string]int           // that this replica holds, by tenant
+	abandoned   map[*tenancy[T]]struct{} // open tenants whose lease is left to expire
+	opens       int                      // successful calls of Open so far
+	watching    tenure.Watch             // that the table is kept by; nil while it is made anew
+	ready       chan struct{}            // closed once the table is there
 	openTenants map[string]*tenancy[T]
 	taking      map[string]*taking
 	warming     map[string]bool          // tenants whose Warm has not returned, whatever became of their taking
@@ -71,9 +76,10 @@ func Join[T any](ctx context.Context, cfg Config[T]) (*Fleet[T], error) {
 	f := &Fleet[T]{
 		cfg: cfg, keys: state.Keys(cfg.Name), woken: make(chan struct{}, 1), opening: make(chan struct{}, mostOpening),
 		table: state.NewTable(cfg.Name), ready: make(chan struct{}), openTenants: make(map[string]*tenancy[T]), taking: make(map[string]*taking), warming: make(map[string]bool),
-		attrs: make(url.Values), reannounce: make(chan struct{}, 1),
+		attrs: url.Values{state.AttrProtocol: {state.Protocol}}, reannounce: make(chan struct{}, 1),
 		waiting: make(map[string]waiters), bars: make(map[string]int),
-		failures: make(map[string]int), changes: make(map[string]chan struct{}),
+		abandoned: make(map[*tenancy[T]]struct{}),
+		failures:  make(map[string]int), changes: make(map[string]chan struct{}),
 	}
 	if f.demand, err = newDemand(cfg.Tenants.demand); err != nil {
 		return nil, err
@@ -94,9 +100,13 @@ func Join[T any](ctx context.Context, cfg Config[T]) (*Fleet[T], error) {
 	f.leaving, f.startLeaving = context.WithCancel(f.life)
 	f.drained, f.markDrained = context.WithCancel(f.life)
 	f.work = &task.Group{Life: f.life, TTL: cfg.TTL, Patience: cfg.Patience}
+	f.openers = &task.Pool{Group: f.work, Size: 4 * mostOpening, Stall: cfg.Patience}
+	f.closers = &task.Pool{Group: f.work, Size: maxClosing, Stall: cfg.Patience / 50}
+	f.tenantLog = &task.SummaryLog{Group: f.work, Logger: cfg.Logger}
 	f.planner = planner.New(planner.Config{
 		Store: cfg.Cluster, Holder: f.holder, Table: f.table, Mu: &f.mu, Work: f.work, Logger: cfg.Logger,
 		List: cfg.Tenants.source(), Every: cfg.Tenants.every, Quiet: cfg.Quiet, MoveTime: cfg.moveTime(),
+		Placed: func() { f.setAttr(state.AttrPlaced, "1") },
 	})
 	announced := make(chan error, 1)
 	f.work.Go(f.follow)

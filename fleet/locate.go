@@ -172,6 +172,9 @@ func (f *Fleet[T]) responsible(name string, choose func(tenant string) *state.Pe
 	case !state.IsTenant(name):
 		return false, noTenant(name)
 	case f.cfg.Tenants.list != nil && !f.table.OnDemand:
+		if (t == nil || !t.Retired) && f.cfg.Tenants.mayHave(name, f.table.Complete()) {
+			return false, nil
+		}
 		return false, noTenant(name)
 	}
 	p := choose(name)

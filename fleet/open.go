@@ -65,6 +65,7 @@ func (f *Fleet[T]) open(name string, lease *holder.Lease) error {
 	if f.demand != nil {
 		f.sleepWhenIdle(p)
 	}
+	f.opens++
 	delete(f.failures, name)
 	delete(f.taking, name)
 	f.changed(name)

@@ -8,12 +8,17 @@ import (
 	"slices"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
+
 	"example.com/tenure"
 	"example.com/tenure/holder"
 	"example.com/tenure/internal/fleet/placement"
 	"example.com/tenure/internal/fleet/state"
 	"example.com/tenure/internal/fleet/task"
 )
+
+// maxClosing is how many tenants a replica closes concurrently, not counting slow ones.
+const maxClosing = 1024
 
 // giveUp begins to give a tenant up, to whoever is ready to take it over or, if to
 // is nil, to nobody: then there is no way back, also for one that was to be taken
@@ -25,7 +30,7 @@ func (f *Fleet[T]) giveUp(p *tenancy[T], to *state.Peer) {
 	p.parting = true
 	began, quiet := time.Now(), p.requests.hold()
 	why := f.moveReason(p.tenant)
-	f.work.Go(func() {
+	f.closers.Go(func() {
 		if !f.awaitRequests(p, to, quiet) {
 			return
 		}
@@ -35,7 +40,7 @@ func (f *Fleet[T]) giveUp(p *tenancy[T], to *state.Peer) {
 		}
 		f.closed(p, again)
 		if err != nil {
-			f.cfg.Logger.Warn("a tenant was not closed as it should be", "tenant", p.tenant, "error", err)
+			f.tenantLog.Log(hclog.Warn, "failed to close or release a tenant", p.tenant, err)
 		}
 	})
 }
@@ -59,6 +64,7 @@ func (f *Fleet[T]) reopen(o *openTenant[T]) {
 func (f *Fleet[T]) closed(p *tenancy[T], again string) {
 	f.mu.Lock()
 	delete(f.openTenants, p.tenant)
+	delete(f.abandoned, p)
 	close(p.over)
 	if p.idle != nil {
 		p.idle.Stop()
@@ -182,6 +188,9 @@ func (f *Fleet[T]) abandon(p *tenancy[T]) {
 	if !p.abandoned {
 		p.free = time.Now().Add(f.cfg.TTL)
 	}
+	if !known {
+		f.abandoned[p] = struct{}{}
+	}
 	if p.abandoned = true; !known && f.life.Err() == nil {
 		f.work.Go(func() { f.bar(p.tenant, p.took, p.over) })
 	}
@@ -190,7 +199,7 @@ func (f *Fleet[T]) abandon(p *tenancy[T]) {
 	now, cancel := context.WithCancel(context.Background())
 	cancel()
 	err := p.lease.Release(now)
-	f.cfg.Logger.Error("a request, Open or Close holds a tenant up: it can be served elsewhere when its lease has expired", "tenant", p.tenant, "error", err)
+	f.tenantLog.Log(hclog.Error, "a request, Open or Close does not return; the tenant moves when its lease expires", p.tenant, err)
 }
 
 // closeTenant closes a tenant that no request uses any more, and then releases it: to

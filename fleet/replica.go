@@ -180,30 +180,6 @@ func (f *Fleet[T]) inVain(t *state.Tenant, taking *taking) bool {
 	return t.Served() && t.Epoch > t.Over && (t.Owner.Owner != f.me || time.Since(t.Since) > f.cfg.TTL/tendings)
 }
 
-// takeOrphans takes over the tenants that nobody serves and that fall to this replica,
-// and looks after those that it has.
-func (f *Fleet[T]) takeOrphans() {
-	tick := time.NewTicker(f.cfg.TTL / tendings)
-	defer tick.Stop()
-	for {
-		select {
-		case <-f.woken:
-			task.Sleep(f.life, collect)
-		case <-tick.C:
-		case <-f.life.Done():
-			return
-		}
-		start := time.Now()
-		f.mu.Lock()
-		f.leaveQueues()
-		for _, t := range f.table.OrphansFor(f.me, time.Now()) {
-			f.take(t.Name, false)
-		}
-		f.mu.Unlock()
-		task.Sleep(f.life, restPerTending*time.Since(start)) // sharing many out takes its time on every replica
-	}
-}
-
 // leaveQueues stops what this replica does in vain for tenants that it doesn't have. It is
 // called with the lock held.
 func (f *Fleet[T]) leaveQueues() {

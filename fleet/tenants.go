@@ -2,6 +2,7 @@ package fleet
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"example.com/tenure/internal/fleet/planner"
@@ -20,6 +21,7 @@ type Tenant struct {
 type Tenants struct {
 	every  time.Duration
 	demand *Demand
+	fixed  []string // sorted; nil unless the list is Fixed
 	list   func(ctx context.Context) ([]Tenant, error)
 }
 
@@ -29,7 +31,9 @@ func Fixed(names ...string) Tenants {
 	for i, name := range names {
 		tenants[i].Name = name
 	}
-	return Poll(time.Hour, func(context.Context) ([]Tenant, error) { return tenants, nil })
+	t := Poll(time.Hour, func(context.Context) ([]Tenant, error) { return tenants, nil })
+	t.fixed = slices.Sorted(slices.Values(names))
+	return t
 }
 
 // Poll returns tenants that are listed anew after each period. The context of list ends after a
@@ -48,4 +52,13 @@ func (t Tenants) source() func(context.Context) ([]planner.Tenant, error) {
 		list, err := t.list(ctx)
 		return convert(list, func(t Tenant) planner.Tenant { return planner.Tenant(t) }), err
 	}
+}
+
+// mayHave reports whether a tenant that is not placed may be listed all the same.
+func (t Tenants) mayHave(name string, listPlaced bool) bool {
+	if t.fixed == nil {
+		return !listPlaced
+	}
+	_, found := slices.BinarySearch(t.fixed, name)
+	return found
 }

@@ -222,33 +222,50 @@ func BenchmarkPlan(b *testing.B) {
 	}
 }
 
-// Goal: the orphans of a dead replica are shared out evenly, each replica that
-// computes it comes to the same, and one candidate less changes only what was its.
-func TestShare(t *testing.T) {
+// Free tenants fill the least loaded replicas, to within the weight of one tenant.
+func TestPlaceFillsEvenly(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		candidates := make([]Candidate, rapid.IntRange(1, 30).Draw(t, "candidates"))
-		for i := range candidates {
-			candidates[i] = Candidate{Hash: Hash(fmt.Sprintf("r%d", i)), Load: 100}
+		var s Situation
+		loads := rapid.SliceOfN(rapid.Int64Range(0, 100), 1, 30).Draw(t, "loads")
+		for i, load := range loads {
+			s.Replicas = append(s.Replicas, Replica{Target: true, Hash: Hash(fmt.Sprint("r", i)), Load: load})
 		}
-		orphans := make([]Orphan, rapid.IntRange(0, 2000).Draw(t, "orphans"))
-		for i := range orphans {
-			orphans[i].Hash = Hash(fmt.Sprintf("tenant-%d", i))
-			if i%10 == 0 {
-				orphans[i].Barred = []int{i % len(candidates)}
-			}
+		for i := range rapid.IntRange(0, 2000).Draw(t, "orphans") {
+			s.Tenants = append(s.Tenants, Tenant{Hash: Hash(fmt.Sprint(i)), Weight: 1, At: -1})
 		}
-		load := make([]int, len(candidates))
-		for i, to := range Share(orphans, candidates) {
-			if to < 0 && (len(candidates) > 1 || i%10 != 0) || to >= 0 && slices.Contains(orphans[i].Barred, to) {
-				t.Fatalf("orphan %d, barred from %v, goes to %d", i, orphans[i].Barred, to)
-			}
-			if to >= 0 {
-				load[to]++
-			}
+		steps := Plan(s)
+		for _, step := range steps {
+			loads[step.To]++
 		}
-		most := (len(orphans) + len(candidates) - 1) / len(candidates)
-		if len(candidates) > 1 && slices.Max(load) > most+(len(orphans)+9)/10 { // a tenth is barred from one
-			t.Fatalf("%d orphans are shared out as %v", len(orphans), load)
+		if len(steps) != len(s.Tenants) || slices.ContainsFunc(steps, func(step Step) bool { return loads[step.To] > slices.Min(loads)+1 }) {
+			t.Fatalf("%d of %d tenants are placed, with loads %v", len(steps), len(s.Tenants), loads)
+		}
+	})
+}
+
+// Replicas of protocol 1 give an orphan to the highest-ranking replica below the
+// mean. A different choice could leave it to each other forever.
+func TestRoundUpMatchesProtocol1(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		s := Situation{RoundUp: true}
+		for i := range rapid.IntRange(1, 50).Draw(t, "orphans") {
+			s.Tenants = append(s.Tenants, Tenant{Hash: Hash(fmt.Sprint(i)), Weight: 1, At: -1})
+		}
+		loads, total := rapid.SliceOfN(rapid.Int64Range(0, 20), 1, 10).Draw(t, "loads"), int64(len(s.Tenants))
+		for i, load := range loads {
+			s.Replicas = append(s.Replicas, Replica{Target: true, Hash: Hash(fmt.Sprint("r", i)), Load: load})
+			total += load
+		}
+		for _, step := range Plan(s) {
+			want, highest := -1, uint64(0)
+			for i, r := range s.Replicas {
+				if rank := mix(s.Tenants[step.Tenant].Hash ^ r.Hash); loads[i]*int64(len(loads)) < total && rank >= highest {
+					want, highest = i, rank
+				}
+			}
+			if loads[want]++; step.To != want {
+				t.Fatalf("%+v, want replica %d", step, want)
+			}
 		}
 	})
 }

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
+
 	"example.com/tenure/internal/fleet/placement"
 	"example.com/tenure/internal/fleet/state"
 	"example.com/tenure/internal/fleet/task"
@@ -135,15 +137,21 @@ func (p *Planner) reweigh() {
 func (p *Planner) takeIn(ctx context.Context, list []Tenant) bool {
 	before, means := p.weights, p.means
 	p.weights, p.means = make(map[string]int64, len(list)), make(map[string]int64, len(list))
+	var invalid []string
 	for _, t := range list {
 		if !state.IsTenant(t.Name) {
-			p.Logger.Warn("a name in the list can't be a tenant's", "name", fmt.Sprintf("%.64q", t.Name), "bytes", len(t.Name))
+			invalid = append(invalid, t.Name)
 			continue
 		}
 		mean := placement.Smooth(means[t.Name], placement.Scale(t.Weight))
 		p.means[t.Name], p.weights[t.Name] = mean, cmp.Or(before[t.Name], mean)
 	}
+	if len(invalid) > 0 {
+		p.Logger.Warn("ignoring invalid names in the tenant list; a name is 1 to 256 bytes of UTF-8 without control characters",
+			"count", len(invalid), "example", fmt.Sprintf("%.64q", invalid[0]))
+	}
 	p.reweigh()
+	p.heavy, p.expires, p.firstList = findHeavy(p.weights), time.Time{}, cmp.Or(p.firstList, time.Now())
 	return p.syncTenants(ctx, before)
 }
 
@@ -171,6 +179,14 @@ func (p *Planner) syncTenants(ctx context.Context, before map[string]int64) bool
 	}
 	p.Mu.Unlock()
 	p.missing = missing
+	if len(missing) > 0 {
+		level := hclog.Info
+		if len(missing)*10 > len(p.weights) { // the list may be truncated
+			level = hclog.Warn
+		}
+		p.Logger.Log(level, "tenants are missing from the list; those missing twice in a row are retired",
+			"missing", len(missing), "retired", len(retired), "listed", len(p.weights))
+	}
 	ctx, cancel := context.WithTimeout(ctx, p.Work.TTL) // another one may plan after that
 	defer cancel()
 	if err := state.Mark(ctx, p.Store, string(p.keys), retired...); err != nil {
@@ -181,6 +197,12 @@ func (p *Planner) syncTenants(ctx context.Context, before map[string]int64) bool
 			p.Logger.Warn("a tenant that is back could not be taken out of retirement", "error", err)
 			return false
 		}
+		p.Logger.Info("retired tenants are listed again", "count", len(back))
 	}
 	return true
+}
+
+// weight returns what a tenant counts in a plan.
+func (p *Planner) weight(name string) int64 {
+	return max(p.weights[name], p.missing[name], placement.One)
 }

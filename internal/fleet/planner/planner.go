@@ -32,6 +32,7 @@ type Config struct {
 	Every    time.Duration                           // between two calls of List
 	Quiet    time.Duration                           // see fleet.Config
 	MoveTime time.Duration                           // after which a proposal is withdrawn
+	Placed   func()                                  // called without the lock once the first list is placed
 }
 
 // New returns a planner that does nothing until Run.
@@ -48,6 +49,7 @@ type Planner struct {
 	weights  map[string]int64         // what each tenant counts
 	means    map[string]int64         // of its weights in the last lists
 	missing  map[string]int64         // the weights of tenants that the last list lacked
+	heavy    map[string]int64         // see findHeavy
 	nextList time.Time                // when the list is due again
 	reading  *reading                 // nil if no call for the list is under way
 	unread   time.Time                // since when the list can't be read; zero if it can
@@ -58,14 +60,16 @@ type Planner struct {
 	proposed map[string]proposal      // by tenant
 	unserved map[string]*holder.Lease // of the keys that say so, by tenant
 	unhad    []string                 // tenants that are listed, and that nobody ever had
-}
 
-// A proposal is a move that the planner has proposed and that is not over.
-type proposal struct {
-	lease *holder.Lease // of the key that says so
-	epoch uint64        // of the tenure that it ends
-	to    string        // an owner: a peer is one table's, and there is a new table whenever the watch falls behind
-	since time.Time
+	backlog   map[string][]move  // planned moves that are not proposed yet, by target owner
+	revision  uint64             // of the table at the last plan
+	expires   time.Time          // when the last plan is outdated in any case
+	moved     bool               // a proposal has ended since the last plan
+	logged    []placement.Reason // of the moves that are under way
+	firstList time.Time          // when this planner first read the list
+	placed    bool               // every tenant of that list is visible to the other replicas
+	summary   []string           // keys that publish the weights
+	signs     task.Signs
 }
 
 // settled reports whether tenants that are free can be given away: once no member
@@ -90,6 +94,9 @@ const (
 	// restPerPlan keeps the planner from spending more than a part of a processor
 	// on plans, while many tenants change.
 	restPerPlan = 3
+	// plansApart is the least time between two plans that no change calls for, as a
+	// multiple of the last plan's duration. A plan reads every tenant.
+	plansApart = 20
 	// mostMoving is how many tenants are on their way to one replica at once.
 	mostMoving = 32
 	// sick is how many tenants that others have open a replica can't open before
@@ -124,27 +131,37 @@ func (p *Planner) lead(ctx context.Context, lease *holder.Lease) {
 	p.calm, p.began = time.Now(), time.Now()
 	p.weights, p.means, p.missing, p.nextList, p.proposed = make(map[string]int64), make(map[string]int64), make(map[string]int64), time.Time{}, make(map[string]proposal)
 	p.unserved, p.unread = make(map[string]*holder.Lease), time.Time{}
+	p.backlog, p.heavy, p.expires, p.firstList, p.placed = nil, nil, time.Time{}, time.Time{}, false
 	tick := time.NewTicker(planEvery)
 	defer tick.Stop()
 	for ctx.Err() == nil && lease.Err() == nil && !p.blind() {
 		listed := p.listTenants(ctx)
 		p.settleMoves()
-		took := p.propose(ctx)
-		p.reportUnserved(ctx)
+		var took time.Duration
+		if p.outdated() {
+			took = p.plan(ctx)
+			p.reportUnserved(ctx)
+		}
+		p.propose(ctx)
+		p.publish(ctx)
 		var soon <-chan time.Time
-		if !listed || p.waits {
+		if !listed || p.waits || len(p.backlog) > 0 {
 			soon = time.After(task.Retry)
+		}
+		pause := planPause
+		if len(p.backlog) > 0 {
+			pause = time.Millisecond
 		}
 		rested := time.Now().Add(restPerPlan * took)
 		select {
 		case <-soon:
 		case <-p.news:
-			task.Sleep(ctx, max(planPause, time.Until(rested)))
+			task.Sleep(ctx, max(pause, time.Until(rested)))
 		case <-tick.C:
 		case <-ctx.Done():
 		}
 	}
-	var over []*holder.Lease
+	over := p.signs.Take()
 	for _, m := range p.proposed {
 		over = append(over, m.lease)
 	}
@@ -191,84 +208,51 @@ func (p *Planner) assign(ctx context.Context, assigned map[*state.Peer][]string)
 	all.Wait()
 }
 
-// settleMoves ends the proposals that have come true, and those that won't.
-func (p *Planner) settleMoves() {
-	var over []*holder.Lease
+// outdated reports whether a new plan is due.
+func (p *Planner) outdated() bool {
 	p.Mu.Lock()
-	for name, m := range p.proposed {
-		t, to := p.Table.Tenant(name), p.Table.Peer(m.to)
-		if t.Epoch != m.epoch || t.Abandoned() || !p.Table.Takes(to) || to.Full || t.Retired || slices.Contains(t.Barred, to) || m.lease.Err() != nil || time.Since(m.since) > p.MoveTime {
-			delete(p.proposed, name)
-			over = append(over, m.lease)
-		}
-	}
-	p.Mu.Unlock()
-	p.Work.ReleaseAll(over)
+	defer p.Mu.Unlock()
+	return p.Table.Revision != p.revision || p.waits || p.moved && len(p.backlog) == 0 || !time.Now().Before(p.expires)
 }
 
-// propose makes a plan and proposes as much of it as may be under way. It returns how long
-// the plan took, without what had to be waited for.
-func (p *Planner) propose(ctx context.Context) (took time.Duration) {
-	p.Mu.Lock()
-	if ctx.Err() != nil { // the next planner moves its tenants: what this one began would be moved again
-		p.Mu.Unlock()
+// plan assigns the free tenants and replaces the backlog of moves. It returns
+// the time that it spent computing.
+func (p *Planner) plan(ctx context.Context) time.Duration {
+	if ctx.Err() != nil {
 		return 0
 	}
+	p.Mu.Lock()
 	now := time.Now()
 	s := p.situation(now)
 	p.record(s, now)
-	peers, tenants := s.peers, s.tenants
+	p.revision, p.moved, p.summary = p.Table.Revision, false, p.summarizeWeights()
 	p.Mu.Unlock()
 	steps := placement.Plan(s.Situation)
-	took = time.Since(now)
+	took := time.Since(now)
+	p.expires = now.Add(max(time.Second, plansApart*took))
 	p.Logger.Debug("planned", "tenants", len(s.Tenants), "steps", len(steps), "took", took)
-	p.evening = slices.ContainsFunc(steps, func(s placement.Step) bool { return s.Why == placement.Balance })
 
-	moving := make(map[string]int)
-	for _, m := range p.proposed {
-		moving[m.to]++
-	}
-	var keys []string
-	var chosen []placement.Step
-	var epochs []uint64 // of the tenures that they end
-	assigned := make(map[*state.Peer][]string)
+	p.backlog = make(map[string][]move)
+	assigned, counts := make(map[*state.Peer][]string), make(map[placement.Reason]int)
 	p.Mu.Lock()
-	for _, s := range steps {
-		to := peers[s.To]
-		if s.Why == placement.Unowned {
-			t := tenants[s.Tenant]
+	for _, step := range steps {
+		t, to := s.tenants[step.Tenant], s.peers[step.To]
+		if step.Why == placement.Unowned {
 			t.Offer(to, now)
 			assigned[to] = append(assigned[to], t.Name)
-		} else if moving[to.Owner] < mostMoving {
-			moving[to.Owner]++
-			chosen, epochs = append(chosen, s), append(epochs, tenants[s.Tenant].Epoch)
-			keys = append(keys, p.keys.Plan(to.Owner, tenants[s.Tenant].Name, s.Why))
+		} else if t.Owner == s.peers[s.Tenants[step.Tenant].At] { // otherwise it has moved meanwhile
+			p.backlog[to.Owner] = append(p.backlog[to.Owner], move{t.Name, t.Epoch, to.Owner, step.Why})
+			counts[step.Why]++
 		}
 	}
 	p.Mu.Unlock()
+	p.evening = counts[placement.Balance] > 0
+	for why, count := range counts {
+		if !slices.Contains(p.logged, why) {
+			p.Logger.Info("tenants are to move", "number", count, "why", why)
+		}
+	}
+	p.logged = slices.Collect(maps.Keys(counts))
 	p.assign(ctx, assigned)
-	if len(keys) == 0 {
-		return took
-	}
-	ctx, cancel := context.WithTimeout(ctx, p.Work.TTL)
-	defer cancel()
-	numbers := make(map[placement.Reason]int)
-	var over []*holder.Lease
-	for i, r := range p.Holder.AcquireMany(ctx, keys, task.Sign) {
-		if r.Err != nil {
-			p.Logger.Debug("a move could not be proposed", "key", r.Key, "error", r.Err)
-			continue
-		}
-		name := tenants[chosen[i].Tenant].Name
-		if before, moves := p.proposed[name]; moves { // to a replica that has stopped running since
-			over = append(over, before.lease)
-		}
-		p.proposed[name] = proposal{lease: r.Lease, epoch: epochs[i], to: peers[chosen[i].To].Owner, since: time.Now()}
-		numbers[chosen[i].Why]++
-	}
-	p.Work.ReleaseAll(over)
-	for why, number := range numbers {
-		p.Logger.Info("tenants are to move", "number", number, "why", why)
-	}
 	return took
 }

@@ -42,7 +42,7 @@ func (p *Planner) situation(now time.Time) (s situation) {
 	for i, r := range peers {
 		numbers[r] = i
 		versions[r.Version] = true
-		s.Replicas = append(s.Replicas, placement.Replica{Target: p.Table.Trusts(r, now, p.Quiet) && !r.Full, Vacate: p.Table.Vacates(r)})
+		s.Replicas = append(s.Replicas, placement.Replica{Hash: r.Hash, Target: p.Table.Trusts(r, now, p.Quiet) && !r.Full, Vacate: p.Table.Vacates(r)})
 	}
 	if !slices.ContainsFunc(s.Replicas, func(r placement.Replica) bool { return r.Target }) {
 		for i, r := range peers { // better one that may crash than none
@@ -52,8 +52,12 @@ func (p *Planner) situation(now time.Time) (s situation) {
 	failures := make([]int, len(peers)) // to open what others have open
 	has := make([]bool, len(peers))     // or is to get a tenant
 	settled := p.settled(p.Table, now)
+	weight := func(t *state.Tenant) int64 { return p.weight(t.Name) }
+	if len(p.weights) == 0 { // the previous planner may be draining right now
+		weight = p.Table.Weights(now)
+	}
 	for t := range p.Table.All() {
-		c := placement.Tenant{Weight: max(p.weights[t.Name], p.missing[t.Name], placement.One), At: -1}
+		c := placement.Tenant{Weight: weight(t), At: -1}
 		candidate, given := numbers[t.Candidate]
 		switch {
 		case t.Retired:
@@ -75,6 +79,9 @@ func (p *Planner) situation(now time.Time) (s situation) {
 		}
 		if c.At >= 0 {
 			has[c.At] = true
+		}
+		if c.At < 0 || s.Replicas[c.At].Vacate != "" {
+			c.Hash = placement.Hash(t.Name)
 		}
 		c.Tried = len(t.Barred) > 0 && now.Sub(t.Since) < 2*p.Quiet
 		for _, b := range t.Barred {

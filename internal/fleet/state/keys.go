@@ -26,7 +26,8 @@ import (
 //
 // The last two are marks: they count for as long as they are held, expired or
 // not. All others count only while their owner holds its own key, which starts
-// with NAME/m/.
+// with NAME/m/. Keys of optional features are declared with the feature, and
+// docs/design/fleet-protocol.md lists them all.
 type Keys string
 
 func (k Keys) Tenant(name string) string       { return string(k) + "/t/" + name }

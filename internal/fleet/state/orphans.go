@@ -83,57 +83,61 @@ func (t *Table) Settled(now time.Time) bool { return now.Sub(t.announced) >= set
 // as it goes on to give them away. If it has stopped once, it is waited for no more.
 func (t *Table) awaitsPlanner(now time.Time) bool { return now.Sub(t.given) < settle+TakeTime }
 
-// OrphansFor returns the orphans that the owner should take now. Those whose
-// owner was seen to run are shared out at once; the others, in a fleet that
-// starts, only once the members have been the same for a while, and those that are
-// free only if no planner gives them away. What was shared out counts for its candidate,
-// and is shared out anew when it was not taken in time.
+// OrphansFor returns the orphans that the owner should take now. Every replica
+// computes the same plan, so failover needs no planner. An orphan counts for the
+// replica that it fell to, and is planned again if that one does not take it in time.
 func (t *Table) OrphansFor(owner string, now time.Time) (mine []*Tenant) {
 	if len(t.orphans) == 0 {
 		return nil
 	}
-	var peers []*Peer
-	var candidates []placement.Candidate
-	numbers := make(map[*Peer]int)
-	for _, p := range t.Running() {
-		if t.Takes(p) {
-			numbers[p] = len(candidates)
-			peers = append(peers, p)
-			candidates = append(candidates, placement.Candidate{Hash: placement.Hash(p.Owner), Load: len(p.Tenants)})
-		}
+	peers := slices.DeleteFunc(t.Running(), func(p *Peer) bool { return !t.Takes(p) })
+	s := placement.Situation{RoundUp: slices.ContainsFunc(peers, (*Peer).legacy)}
+	weights := t.weights.current(now)
+	if s.RoundUp {
+		weights = scale{unit: 1}
 	}
-	settled, planned := t.Settled(now), t.planner.Runs() && t.awaitsPlanner(now)
+	numbers := make(map[*Peer]int)
+	for i, p := range peers {
+		numbers[p] = i
+		s.Replicas = append(s.Replicas, placement.Replica{Target: true, Hash: p.Hash, Load: weights.load(t, p)})
+	}
 	var list []*Tenant
 	for n := range t.orphans {
-		number, ok := numbers[n.Candidate]
 		patience := TakeTime
 		if n.Abandoned() {
 			patience = getTime
 		}
-		if ok && now.Sub(n.Shared) < patience {
-			candidates[number].Load++
-		} else if !n.Taker.Runs() && (!n.last.since.IsZero() || settled && !(planned && n.Free())) {
+		if number, ok := numbers[n.Candidate]; ok && now.Sub(n.Shared) < patience {
+			s.Replicas[number].Load += weights.of(n)
+		} else if t.shareable(n, now) {
 			list = append(list, n)
 		}
 	}
 	slices.SortFunc(list, func(a, b *Tenant) int { return cmp.Compare(a.Name, b.Name) })
-	orphans := make([]placement.Orphan, len(list))
+	s.Tenants = make([]placement.Tenant, len(list))
 	for i, n := range list {
-		orphans[i].Hash = placement.Hash(n.Name)
+		s.Tenants[i] = placement.Tenant{Hash: placement.Hash(n.Name), Weight: weights.of(n), At: -1}
 		for _, p := range n.Barred {
 			if number, ok := numbers[p]; ok {
-				orphans[i].Barred = append(orphans[i].Barred, number)
+				s.Tenants[i].Barred = append(s.Tenants[i].Barred, number)
 			}
 		}
 	}
-	for i, to := range placement.Share(orphans, candidates) {
-		if to < 0 {
-			continue
-		}
-		u := list[i].disturb()
-		if u.Candidate, u.Shared = peers[to], now; peers[to].Owner == owner {
-			mine = append(mine, list[i])
+	for _, step := range placement.Plan(s) {
+		n, to := list[step.Tenant], peers[step.To]
+		if n.Offer(to, now); to.Owner == owner {
+			mine = append(mine, n)
 		}
 	}
 	return mine
+}
+
+// shareable reports whether an orphan may be taken now. One whose owner was seen
+// to run may. The others wait until the membership has settled, and free ones
+// also while a planner assigns them.
+func (t *Table) shareable(n *Tenant, now time.Time) bool {
+	if n.Taker.Runs() {
+		return false
+	}
+	return !n.last.since.IsZero() || t.Settled(now) && !(n.Free() && t.planner.Runs() && t.awaitsPlanner(now))
 }

@@ -3,6 +3,8 @@ package state
 import (
 	"cmp"
 	"context"
+	"iter"
+	"maps"
 	"net/url"
 	"slices"
 	"strconv"
@@ -42,6 +44,19 @@ type Peer struct {
 
 // Runs reports whether the peer is there, as far as is known.
 func (p *Peer) Runs() bool { return p != nil && len(p.keys) > 0 && !p.overdue }
+
+// AttrProtocol is the member key parameter that holds Protocol. Version 1 lacks it.
+const AttrProtocol = "v"
+
+// AttrPlaced is the member key parameter of a replica that, as the planner, has
+// placed a whole list.
+const AttrPlaced = "placed"
+
+// Protocol is the version of the fleet protocol.
+const Protocol = "2"
+
+// legacy reports whether a member speaks version 1 of the protocol.
+func (p *Peer) legacy() bool { return !p.Attrs.Has(AttrProtocol) }
 
 func (p *Peer) markBack() { p.gone, p.markGone = context.WithCancel(context.Background()) }
 
@@ -103,6 +118,7 @@ func (t *Table) putMember(rest string, r tenure.Record, now time.Time) {
 		p.keys[r.Key] = tenure.EventRenewed // else the watch says so again
 		m.Leaving = m.Leaving || p.Leaving
 		p.Member, p.Attrs = m, said
+		t.placed = t.placed || said.Has(AttrPlaced)
 		p.MaxOpen, _ = strconv.Atoi(said.Get(AttrDemand)) // 0 if absent
 	} else {
 		delete(p.keys, r.Key)
@@ -131,6 +147,7 @@ func (t *Table) NoteExpiry(e tenure.Event, now time.Time) {
 // their owner or got it back.
 func (t *Table) memberChanged(p *Peer, ran bool, now time.Time) {
 	t.MembersChanged = now
+	t.Revision++
 	if len(p.keys) > 0 {
 		p.overdue, p.expired = true, true
 	}
@@ -157,6 +174,9 @@ func (t *Table) memberChanged(p *Peer, ran bool, now time.Time) {
 		t.updateOrphan(n, now)
 	}
 }
+
+// Peers iterates over all peers, running or not.
+func (t *Table) Peers() iter.Seq[*Peer] { return maps.Values(t.peers) }
 
 // Running returns the members that run, in the order of their owners.
 func (t *Table) Running() []*Peer {

@@ -18,6 +18,7 @@ func (t *Table) Prune(self string, inUse func(tenant string) bool, now time.Time
 		})
 	}
 	maps.DeleteFunc(t.crashes, func(_ string, c crashes) bool { return now.Sub(c.last) > forgiven })
+	t.weights.expire(now)
 	t.prunePeers(self)
 }
 

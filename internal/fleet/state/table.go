@@ -15,6 +15,10 @@ import (
 // concurrent use.
 type Table struct {
 	Keys
+	// Revision rises with each change that makes a plan outdated. Completed moves do not.
+	Revision       uint64
+	placed         bool // a planner has placed its first list
+	weights        publishedWeights
 	OnDemand       bool             // only requests open tenants
 	Marked         bool             // the on-demand mark exists
 	peers          map[string]*Peer // by owner
@@ -32,7 +36,7 @@ type Table struct {
 // NewTable returns the empty table of the named fleet.
 func NewTable(name string) *Table {
 	return &Table{
-		Keys: Keys(name), peers: make(map[string]*Peer), cordons: make(map[string]uint64),
+		Keys: Keys(name), weights: make(publishedWeights), peers: make(map[string]*Peer), cordons: make(map[string]uint64),
 		orphans: make(map[*Tenant]struct{}), crashes: make(map[string]crashes),
 	}
 }
@@ -47,6 +51,7 @@ func (t *Table) Replace(listed *Table) {
 // follow takes over from an older table what no record says.
 func (t *Table) follow(old *Table) {
 	t.MembersChanged, t.crashes = old.MembersChanged, old.crashes
+	t.Revision, t.placed = old.Revision+1, t.placed || old.placed
 	if !old.announced.IsZero() { // else those who were there first may have come just now
 		t.announced, t.given = old.announced, old.given
 	} else if t.servesAny() {
@@ -109,6 +114,10 @@ func (t *Table) Lookup(name string) *Tenant { return t.tenants.get(name) }
 // All iterates over the table's tenants.
 func (t *Table) All() iter.Seq[*Tenant] { return t.tenants.all() }
 
+// Complete reports whether a tenant that the table lacks is really not listed,
+// and not merely waiting for its first placement.
+func (t *Table) Complete() bool { return t.placed || t.planner.Runs() && t.planner.legacy() }
+
 // Len returns the number of tenant entries.
 func (t *Table) Len() int { return len(t.tenants.list) }
 
@@ -129,6 +138,10 @@ func (t *Table) List(v tenure.View, now time.Time) {
 func (t *Table) Put(r tenure.Record, now time.Time) *Tenant {
 	kind, rest, _ := strings.Cut(r.Key[len(t.Keys)+1:], "/")
 	switch kind {
+	case "cordon", "retired", "bar", "full":
+		t.Revision++
+	}
+	switch kind {
 	case "t":
 		return t.putTenant(rest, r, now)
 	case "m":
@@ -143,6 +156,8 @@ func (t *Table) Put(r tenure.Record, now time.Time) *Tenant {
 		t.SetOnDemand()
 	case "full":
 		t.Peer(r.Owner).Full = r.Held
+	case "weight", "mean":
+		t.weights.put(kind, rest, r, now)
 	case "counts":
 		t.putCounts(rest, r)
 	case "cordon":
@@ -215,6 +230,9 @@ func (t *Table) putTenant(name string, r tenure.Record, now time.Time) *Tenant {
 	n.Epoch, n.last, n.Since = r.Epoch, t.Peer(r.Owner), now
 	if r.Held {
 		n.last.holds(n)
+	}
+	if r.Held && t.Vacates(n.Owner) != "" || n.Free() && !t.OnDemand {
+		t.Revision++
 	}
 	t.updateOrphan(n, now)
 	return n

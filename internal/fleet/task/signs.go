@@ -37,6 +37,13 @@ func (s *Signs) Set(ctx context.Context, g *Group, h *holder.Holder, keys []stri
 			}
 		}
 	}
-	g.ReleaseAll(slices.Collect(maps.Values(s.held)))
+	g.ReleaseAll(s.Take())
 	s.held = held
+}
+
+// Take empties the set and returns its leases for the caller to release.
+func (s *Signs) Take() []*holder.Lease {
+	leases := slices.Collect(maps.Values(s.held))
+	s.held = nil
+	return leases
 }

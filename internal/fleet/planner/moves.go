@@ -1,0 +1,102 @@
+package planner
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"example.com/tenure/holder"
+	"example.com/tenure/internal/fleet/placement"
+	"example.com/tenure/internal/fleet/task"
+)
+
+// A move is a step of a plan that waits to be proposed.
+type move struct {
+	tenant string
+	epoch  uint64 // of the tenure that it ends
+	to     string // an owner
+	why    placement.Reason
+}
+
+// A proposal is a move that the planner has proposed and that is not over.
+type proposal struct {
+	lease *holder.Lease // of the key that says so
+	epoch uint64        // of the tenure that it ends
+	to    string        // an owner: a peer is one table's, and there is a new table whenever the watch falls behind
+	since time.Time
+	ready time.Time // since when only the owner is awaited; zero before
+}
+
+// ownerWait is how long a proposal that waits only for the tenant's owner counts
+// toward mostMoving. Long requests at the owner put no load on the target.
+const ownerWait = 200 * time.Millisecond
+
+// nextMoves takes as many moves from the backlog as may start now. Its cost does
+// not depend on the number of tenants.
+func (p *Planner) nextMoves() (next []move) {
+	moving := make(map[string]int)
+	for _, m := range p.proposed {
+		if m.ready.IsZero() || time.Since(m.ready) < ownerWait {
+			moving[m.to]++
+		}
+	}
+	p.Mu.Lock()
+	defer p.Mu.Unlock()
+	for to, queue := range p.backlog {
+		for ; len(queue) > 0 && moving[to] < mostMoving; queue = queue[1:] {
+			if t := p.Table.Lookup(queue[0].tenant); t != nil && t.Epoch == queue[0].epoch && t.Served() {
+				next = append(next, queue[0])
+				moving[to]++
+			}
+		}
+		if p.backlog[to] = queue; len(queue) == 0 {
+			delete(p.backlog, to)
+		}
+	}
+	return next
+}
+
+// propose publishes the next moves. The next plan repeats those that fail.
+func (p *Planner) propose(ctx context.Context) {
+	moves := p.nextMoves()
+	if len(moves) == 0 || ctx.Err() != nil { // a leaving planner lets the next one move its tenants
+		return
+	}
+	keys := make([]string, len(moves))
+	for i, m := range moves {
+		keys[i] = p.keys.Plan(m.to, m.tenant, m.why)
+	}
+	ctx, cancel := context.WithTimeout(ctx, p.Work.TTL)
+	defer cancel()
+	var over []*holder.Lease
+	for i, r := range p.Holder.AcquireMany(ctx, keys, task.Sign) {
+		if r.Err != nil {
+			p.Logger.Debug("failed to propose a move", "key", r.Key, "error", r.Err)
+			continue
+		}
+		m := moves[i]
+		if before, ok := p.proposed[m.tenant]; ok { // to a replica that has stopped since
+			over = append(over, before.lease)
+		}
+		p.proposed[m.tenant] = proposal{lease: r.Lease, epoch: m.epoch, to: m.to, since: time.Now()}
+	}
+	p.Work.ReleaseAll(over)
+}
+
+// settleMoves ends the proposals that have come true, and those that won't.
+func (p *Planner) settleMoves() {
+	var over []*holder.Lease
+	p.Mu.Lock()
+	for name, m := range p.proposed {
+		t, to := p.Table.Tenant(name), p.Table.Peer(m.to)
+		if t.Epoch != m.epoch || t.Abandoned() || !p.Table.Takes(to) || to.Full || t.Retired || slices.Contains(t.Barred, to) || m.lease.Err() != nil || time.Since(m.since) > p.MoveTime {
+			delete(p.proposed, name)
+			over, p.moved = append(over, m.lease), true
+		} else if m.ready.IsZero() && t.WantedBy(m.to) {
+			m.ready = time.Now()
+			p.proposed[name] = m
+		}
+	}
+	p.Mu.Unlock()
+	p.Work.ReleaseAll(over)
+}

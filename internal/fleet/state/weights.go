@@ -1,0 +1,102 @@
+package state
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"strconv"
+	"strings"
+	"time"
+
+	"example.com/tenure"
+	"example.com/tenure/internal/fleet/placement"
+)
+
+// Only the planner reads the tenant list, but every replica needs weights after a
+// crash. So the planner publishes a summary: the weights of the heaviest tenants,
+// and for each replica the mean weight of its other tenants.
+
+// Weight is the key that states the weight of a heavy tenant.
+func (k Keys) Weight(tenant string, weight int64) string {
+	return fmt.Sprintf("%s/weight/%d/%s", k, weight, tenant)
+}
+
+// Mean is the key that states the mean weight of a replica's other tenants.
+func (k Keys) Mean(owner string, weight int64) string {
+	return fmt.Sprintf("%s/mean/%d/%s", k, weight, owner)
+}
+
+// weightLinger is how long a released weight still counts. The keys of a crashed
+// planner can be released together with its tenants.
+const weightLinger = 5 * time.Second
+
+// publishedWeights holds the summary, by key.
+type publishedWeights map[string]publishedWeight
+
+type publishedWeight struct {
+	mean     bool
+	name     string // a tenant, or an owner for a mean
+	weight   int64
+	released time.Time // zero while the key is held
+}
+
+func (w publishedWeights) put(kind, rest string, r tenure.Record, now time.Time) {
+	number, name, _ := strings.Cut(rest, "/")
+	weight, err := strconv.ParseInt(number, 10, 64)
+	if err != nil || weight < 1 {
+		return
+	}
+	published := publishedWeight{mean: kind == "mean", name: name, weight: weight}
+	if !r.Held {
+		published.released = now
+	}
+	w[r.Key] = published
+}
+
+func (w publishedWeights) expire(now time.Time) {
+	maps.DeleteFunc(w, func(_ string, p publishedWeight) bool {
+		return !p.released.IsZero() && now.Sub(p.released) > weightLinger
+	})
+}
+
+// current returns the weights that count now. Of two for one name, the larger counts.
+func (w publishedWeights) current(now time.Time) scale {
+	w.expire(now)
+	s := scale{unit: placement.One, heavy: make(map[string]int64), means: make(map[string]int64)}
+	for _, p := range w {
+		weights := s.heavy
+		if p.mean {
+			weights = s.means
+		}
+		weights[p.name] = max(weights[p.name], p.weight)
+	}
+	return s
+}
+
+// A scale estimates weights from the summary.
+type scale struct {
+	unit  int64            // where nothing is published
+	heavy map[string]int64 // by tenant
+	means map[string]int64 // by owner
+}
+
+func (s scale) of(n *Tenant) int64 {
+	if n.last == nil {
+		return s.unit
+	}
+	return cmp.Or(s.heavy[n.Name], s.means[n.last.Owner], s.unit)
+}
+
+func (s scale) load(t *Table, p *Peer) int64 {
+	mean := cmp.Or(s.means[p.Owner], s.unit)
+	load := mean * int64(len(p.Tenants))
+	for name, weight := range s.heavy {
+		if n := t.Lookup(name); n != nil && n.Owner == p {
+			load += weight - mean
+		}
+	}
+	return load
+}
+
+// Weights returns a function that estimates the weight of a tenant from the summary.
+func (t *Table) Weights(now time.Time) func(*Tenant) int64 { return t.weights.current(now).of }

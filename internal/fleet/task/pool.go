@@ -1,0 +1,58 @@
+package task
+
+import (
+	"sync"
+	"time"
+)
+
+// A Pool runs jobs in order on a limited number of goroutines, so that an event
+// that affects every tenant does not cost a stack for each.
+type Pool struct {
+	Group *Group
+	Size  int
+	Stall time.Duration // a job that runs longer no longer counts toward Size
+
+	mu      sync.Mutex
+	workers int
+	queue   []func()
+}
+
+// Go queues a job. It does not block.
+func (p *Pool) Go(job func()) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.queue = append(p.queue, job)
+	if p.workers < p.Size {
+		p.workers++
+		p.Group.Add(1)
+		go p.work()
+	}
+}
+
+// work runs jobs until none is left, or until one stalls. The timer's goroutine
+// then inherits the worker's place and its count in the group.
+func (p *Pool) work() {
+	for job := p.next(); job != nil; job = p.next() {
+		p.Group.Add(1)
+		replace := time.AfterFunc(p.Stall, p.work)
+		job()
+		replaced := !replace.Stop()
+		if p.Group.Done(); replaced {
+			return
+		}
+	}
+	p.Group.Done()
+}
+
+func (p *Pool) next() (job func()) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if len(p.queue) == 0 {
+		p.queue = nil
+		p.workers--
+		return nil
+	}
+	job, p.queue[0] = p.queue[0], nil
+	p.queue = p.queue[1:]
+	return job
+}
