@@ -13,7 +13,9 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"example.com/tenure"
+	"example.com/tenure/auth"
 	"example.com/tenure/holder"
+	"example.com/tenure/internal/fleet/httpproxy"
 	"example.com/tenure/internal/logqueue"
 )
 
@@ -40,9 +42,13 @@ type Config[T any] struct {
 	// Addr is where the other replicas reach the handlers of this one: HOST:PORT,
 	// or https://HOST:PORT; "" if requests are not passed on by HTTP.
 	Addr string
-	// Transport is how requests are passed on; nil is one like http's own, that
-	// takes a second to connect at most.
+	// Transport forwards requests. An [*http.Transport] is cloned for each replica.
+	// nil is a transport with a connection timeout of 1 s.
 	Transport http.RoundTripper
+	// TLS turns on mutual TLS between replicas, with the credentials that they use
+	// for the cluster. The server must accept connections from [Fleet.Listener].
+	// With nil, requests are forwarded in plain text unless Addr is an https URL.
+	TLS *auth.TLS
 	// Version is the program's. While replicas differ in it no tenant is moved
 	// for balance, since a roll-out moves it again.
 	Version string
@@ -101,6 +107,8 @@ const (
 	DefaultQuiet       = time.Minute
 )
 
+var defaultDialer = net.Dialer{Timeout: time.Second}
+
 func (c Config[T]) validate() (Config[T], error) {
 	if c.Cluster == nil {
 		return c, &tenure.InvalidError{Field: "cluster", Value: "nil", Bound: "a node or a client of one"}
@@ -126,9 +134,15 @@ func (c Config[T]) validate() (Config[T], error) {
 	}
 	if c.Transport == nil {
 		c.Transport = &http.Transport{
-			DialContext:         (&net.Dialer{Timeout: time.Second}).DialContext,
-			TLSHandshakeTimeout: time.Second, ForceAttemptHTTP2: true, MaxIdleConnsPerHost: 64, IdleConnTimeout: time.Minute,
+			DialContext:         defaultDialer.DialContext,
+			TLSHandshakeTimeout: time.Second, ForceAttemptHTTP2: true, MaxIdleConnsPerHost: 256, IdleConnTimeout: time.Minute,
 		}
+	}
+	if err := c.TLS.ValidateReplica(); err != nil {
+		return c, fmt.Errorf("invalid TLS settings for fleet %s: %w", c.Name, err)
+	}
+	if c.TLS != nil && httpproxy.Manageable(c.Transport) == nil {
+		return c, &tenure.InvalidError{Field: "transport", Value: fmt.Sprintf("%T", c.Transport), Bound: "nil or an *http.Transport that connects with DialContext, when TLS is set"}
 	}
 	c.Logger = logqueue.New(cmp.Or(c.Logger, hclog.NewNullLogger())) // a log that nobody reads must not hold up requests
 	return c, nil

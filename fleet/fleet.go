@@ -32,6 +32,7 @@ type Fleet[T any] struct {
 	startLeaving context.CancelFunc
 	drained      context.Context // cancelled when Drain returns, or at Close
 	markDrained  context.CancelFunc
+	peers        peers
 	metrics      stats.Fleet
 	reannounce   chan struct{} // holds a token if attrs have changed
 	work         *task.Group
@@ -99,6 +100,7 @@ func Join[T any](ctx context.Context, cfg Config[T]) (*Fleet[T], error) {
 	f.life, f.end = context.WithCancelCause(context.Background())
 	f.leaving, f.startLeaving = context.WithCancel(f.life)
 	f.drained, f.markDrained = context.WithCancel(f.life)
+	f.initPeers()
 	f.work = &task.Group{Life: f.life, TTL: cfg.TTL, Patience: cfg.Patience}
 	f.openers = &task.Pool{Group: f.work, Size: 4 * mostOpening, Stall: cfg.Patience}
 	f.closers = &task.Pool{Group: f.work, Size: maxClosing, Stall: cfg.Patience / 50}
@@ -127,6 +129,7 @@ func Join[T any](ctx context.Context, cfg Config[T]) (*Fleet[T], error) {
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("%s can't join %s: %w", cfg.Replica, cfg.Name, err), f.Close())
 	}
+	f.checkAddr()
 	return f, nil
 }
 
@@ -175,6 +178,7 @@ func (f *Fleet[T]) Close() error {
 	case <-late.C:
 		err = fmt.Errorf("a tenant of %s is not closed: a request, its Open or its Close does not return; or the list of tenants does not", f.me)
 	}
+	f.peers.close()
 	if t, ok := f.cfg.Transport.(interface{ CloseIdleConnections() }); ok {
 		t.CloseIdleConnections()
 	}

@@ -1,18 +1,15 @@
 package fleet
 
 import (
-	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
-	"time"
 
 	"example.com/tenure"
+	"example.com/tenure/holder"
 	"example.com/tenure/internal/fleet/httpproxy"
 )
-
-// passAgain is the pause after a request could not be passed on.
-const passAgain = 50 * time.Millisecond
 
 // PathValue returns a function for [Fleet.Handle] that finds the tenant in a
 // wildcard of the mux's pattern.
@@ -20,89 +17,99 @@ func PathValue(name string) func(*http.Request) string {
 	return func(r *http.Request) string { return r.PathValue(name) }
 }
 
-// Handle returns a handler of requests for tenants. Any replica takes any
-// request: one for a tenant that another replica serves is passed on to that
-// one, once, and one for a tenant that is on its way waits for it, at most for
-// the Patience.
+// Handle returns a handler for tenants' requests. Any replica accepts any request,
+// and forwards it if another replica serves the tenant. A request for a tenant
+// that is moving waits for up to Patience.
 //
-// The answer that serve writes leaves only after the tenant's lease has been
-// looked at again. What is longer than a megabyte, or flushed, leaves in pieces,
-// each after a look. The request's context ends with the lease, and when the
-// tenant has to move and has waited for the request long enough; a stream should
-// end then, and the client ask again. The request's body can't be read after that, and
-// a stream be written to only for a tenth of the Patience.
+// The response of serve is buffered until a second lease check passes. A response
+// that is flushed or exceeds 1 MiB is sent in pieces, each after a check. The
+// request's context is cancelled when the lease ends, and when the tenant must
+// move and has waited long enough. The body cannot be read after that, and a stream
+// stays writable for 10% of Patience.
 //
-// An error of serve is answered with 500 and logged, or with 503 if it matches
-// [tenure.ErrFenced], [tenure.ErrUnavailable] or [ErrBroken], or if the tenant had to move
-// and could not wait. What else a client should be told, serve writes itself, and returns
-// nil. A tenant that does not exist is answered with 404.
+// An error from serve is logged and becomes status 500. It becomes 503 if it matches
+// [tenure.ErrFenced], [tenure.ErrUnavailable] or [ErrBroken], or if a move cancelled
+// the request. For any other status, serve writes the response and returns nil.
+// An unknown tenant gets 404.
 func (f *Fleet[T]) Handle(tenant func(*http.Request) string, serve func(w http.ResponseWriter, r *http.Request, t T) error) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		forwarded := r.Header.Get(httpproxy.PassedBy) != "" // by another replica: it is not passed on again
-		if forwarded {                                      // but what serve makes of it for others is one of its own
-			r = r.Clone(r.Context())
-			r.Header.Del(httpproxy.PassedBy)
-		}
-		name := tenant(r)
-		wait, cancel := context.WithTimeout(r.Context(), f.cfg.Patience)
-		defer cancel()
-		pass := httpproxy.NewRequest(r, f.cfg.Transport, cmp.Or(f.cfg.Replica, "a gateway"))
-		for tried := false; ; tried = true {
-			p, err := f.find(r.Context(), wait, name)
-			if err == nil {
-				if tried { // to pass it on, which may have read of its body
-					r = pass.Rewind(r.Context())
-				}
-				f.answer(w, r, p, serve)
-				return
-			}
-			var elsewhere *ElsewhereError
-			if !errors.As(err, &elsewhere) || forwarded {
-				if forwarded && (elsewhere != nil || errors.Is(err, ErrNoTenant) || errors.Is(err, ErrClosed)) {
-					w.Header().Set(httpproxy.Undone, "1") // who passed it on may know more of the tenant than this replica, or less
-				}
-				if elsewhere != nil {
-					http.Error(w, err.Error(), http.StatusMisdirectedRequest)
-					return
-				}
-				refuse(w, err)
-				return
-			}
-			if again, err := pass.Forward(elsewhere.gone, w, elsewhere.Owner.Addr, elsewhere.isNew); !again {
-				if err != nil {
-					refuse(w, err)
-				}
-				return
-			}
-			f.mu.Lock()
-			changed := f.nextChange(name)
-			f.mu.Unlock()
-			select {
-			case <-changed:
-			case <-time.After(passAgain):
-			case <-wait.Done():
-				refuse(w, &tenure.UnavailableError{Key: name, Reason: elsewhere.Owner.Replica + ", which serves it, can't be reached", Err: wait.Err()})
-				return
-			}
-		}
+	return f.handler(tenant, func(r *http.Request, x *httpproxy.Exchange) (Outcome, error) {
+		return f.Route(r.Context(), Call[T]{
+			Tenant: x.Tenant, Method: r.Pattern, Forward: forwardHTTP(x),
+			Serve: func(ctx context.Context, t T, lease *holder.Lease) error {
+				return x.Serve(ctx, lease, func(w http.ResponseWriter, r *http.Request) error { return serve(w, r, t) })
+			},
+		})
 	})
 }
 
-// answer serves a request here. Whatever comes of it, something may have been done.
-func (f *Fleet[T]) answer(w http.ResponseWriter, r *http.Request, p *openTenant[T], serve func(w http.ResponseWriter, r *http.Request, t T) error) {
-	a := httpproxy.NewResponse(w, r, p.lease, f.cfg.Patience/10)
-	err := f.do(r.Context(), p, func(ctx context.Context, t T) error {
-		return a.Serve(ctx, r, func(r *http.Request) error { return serve(a, r, t) })
+// HandleDelete returns a handler that calls [Fleet.Delete] on the responsible replica
+// and responds with 204. It checks neither the method nor the caller's rights.
+// After 503 or 500, the tenant is whole or empty, and the client repeats the
+// request. A fleet that does not support deletion responds with 501.
+func (f *Fleet[T]) HandleDelete(tenant func(*http.Request) string) http.Handler {
+	return f.handler(tenant, func(r *http.Request, x *httpproxy.Exchange) (Outcome, error) {
+		outcome, err := f.Route(r.Context(), Call[T]{Tenant: x.Tenant, Delete: true, Forward: forwardHTTP(x)})
+		if errors.Is(err, errors.ErrUnsupported) {
+			err = &httpproxy.StatusError{Status: http.StatusNotImplemented, Text: err.Error()}
+		} else if err == nil && !x.Relayed {
+			x.NoContent()
+		}
+		return outcome, err
 	})
-	if err == nil {
-		a.Commit()
-		return
+}
+
+// Wrap returns a handler that restores a forwarded request's client address, TLS
+// state and headers before next sees it. Without it, they are restored only inside
+// [Fleet.Handle]. Put it around middleware that depends on them, such as an IP
+// allowlist.
+func (f *Fleet[T]) Wrap(next http.Handler) http.Handler { return f.peers.proxy.Wrap(next) }
+
+// Forwarded tells middleware around [Fleet.Handle] whether a member of the fleet
+// forwarded the request. Such middleware runs on both replicas, and can use this to
+// skip work that must happen only once.
+func (f *Fleet[T]) Forwarded(r *http.Request) bool { return f.peers.proxy.Forwarded(r) }
+
+// handler turns the result of run into a response.
+func (f *Fleet[T]) handler(tenant func(*http.Request) string, run func(*http.Request, *httpproxy.Exchange) (Outcome, error)) http.Handler {
+	f.peers.servesHTTP.Store(true)
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		x := f.peers.proxy.Receive(w, r, tenant)
+		if x == nil {
+			return
+		}
+		defer x.Close()
+		outcome, err := run(r, x)
+		if err == nil {
+			x.Commit()
+			return
+		}
+		x.Discard()
+		status, text := httpError(outcome, err)
+		// The sender's view of the tenant may be newer or older than this replica's.
+		if x.Forwarded && outcome == NotExecuted && (status == http.StatusMisdirectedRequest || status == http.StatusNotFound || errors.Is(err, ErrClosed)) {
+			httpproxy.Decline(w)
+		}
+		if status == http.StatusServiceUnavailable {
+			w.Header().Set("Retry-After", "1")
+		} else if status >= http.StatusInternalServerError && r.Context().Err() == nil {
+			f.cfg.Logger.Error("a request failed", "tenant", x.Tenant, "path", r.URL.Path, "error", err)
+		}
+		x.Fail(status, text)
+	})
+}
+
+// forwardHTTP returns the Call.Forward of an exchange.
+func forwardHTTP(x *httpproxy.Exchange) func(context.Context, Hop) (Outcome, error) {
+	if x.Forwarded {
+		return nil
 	}
-	a.Discard()
-	if !again(err) && r.Context().Err() == nil {
-		f.cfg.Logger.Error("a request failed", "tenant", p.tenant, "path", r.URL.Path, "error", err)
+	return func(_ context.Context, hop Hop) (Outcome, error) {
+		outcome, err := x.Forward(hop.Gone(), hop.to.target())
+		if err == httpproxy.ErrNotFound {
+			err = fmt.Errorf("%.64q: %w", x.Tenant, ErrNoTenant)
+		}
+		return Outcome(outcome), err
 	}
-	refuse(w, err)
 }
 
 // again reports whether a client should try again.
@@ -110,15 +117,20 @@ func again(err error) bool {
 	return errors.Is(err, tenure.ErrFenced) || errors.Is(err, tenure.ErrUnavailable) || errors.Is(err, ErrBroken) || errors.Is(err, errMoved) || errors.Is(err, ErrClosed)
 }
 
-// refuse answers a request that was not served, or in vain.
-func refuse(w http.ResponseWriter, err error) {
-	status, text := http.StatusInternalServerError, "the request failed"
+// httpError returns the response for a failed request. It hides the text of the
+// service's own errors.
+func httpError(outcome Outcome, err error) (status int, text string) {
+	var explicit *httpproxy.StatusError
+	var elsewhere *ElsewhereError
 	switch {
+	case errors.As(err, &explicit):
+		return explicit.Status, explicit.Text
+	case outcome == NotExecuted && errors.As(err, &elsewhere):
+		return http.StatusMisdirectedRequest, err.Error()
 	case errors.Is(err, ErrNoTenant):
-		status, text = http.StatusNotFound, err.Error()
+		return http.StatusNotFound, err.Error()
 	case again(err):
-		status, text = http.StatusServiceUnavailable, err.Error()
-		w.Header().Set("Retry-After", "1")
+		return http.StatusServiceUnavailable, err.Error()
 	}
-	http.Error(w, text, status)
+	return http.StatusInternalServerError, "the request failed"
 }

@@ -5,34 +5,38 @@ import (
 	"errors"
 	"fmt"
 
+	"example.com/tenure/internal/fleet/link"
 	"example.com/tenure/internal/fleet/state"
+	"example.com/tenure/internal/tenanterr"
 )
 
 // ErrNoTenant says that the fleet has no such tenant.
-var ErrNoTenant = errors.New("the fleet has no such tenant")
+var ErrNoTenant = tenanterr.ErrNoTenant
 
 // ErrBroken, as the cause of an error of a request, says that what Open returned
 // for the tenant is of no use any more. The tenant is closed, and opened anew by the
 // same replica.
-var ErrBroken = errors.New("the tenant has to be opened anew")
+var ErrBroken = tenanterr.ErrBroken
 
 // An ElsewhereError says that another replica serves the tenant.
 type ElsewhereError struct {
 	Tenant string
 	Owner  Owner
 
-	isNew bool            // nobody is known to serve it: the owner is who should
-	gone  context.Context // the peer's
+	isNew  bool            // nobody is known to serve it: the owner is who should
+	gone   context.Context // the peer's
+	id     string          // the peer's owner
+	advert link.Advert
 }
 
 // elsewhere is for a peer that runs.
 func elsewhere(tenant string, p *state.Peer) *ElsewhereError {
-	return &ElsewhereError{Tenant: tenant, Owner: Owner{Replica: p.Replica, Addr: p.Addr}, gone: p.Gone()}
+	return &ElsewhereError{Tenant: tenant, Owner: Owner{Replica: p.Replica, Addr: p.Addr}, gone: p.Gone(), id: p.Owner, advert: link.Advert(p.Attrs.Get(advertAttr))}
 }
 
 // Error names the tenant, and the replica to ask.
 func (e *ElsewhereError) Error() string {
-	return fmt.Sprintf("%s: served by %s: ask there, at %s", e.Tenant, e.Owner.Replica, e.Owner.Addr)
+	return fmt.Sprintf("%s: served by %s: send the request to %s", e.Tenant, e.Owner.Replica, e.Owner.Addr)
 }
 
 // Do calls work with what Open returned for the tenant, between two looks at its

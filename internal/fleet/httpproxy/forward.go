@@ -1,123 +1,223 @@
-// Package httpproxy forwards HTTP requests between replicas and buffers responses.
 package httpproxy
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/http"
 	"net/http/httptrace"
-	"net/http/httputil"
+	"net/textproto"
 	"net/url"
-	"strings"
+	"sync"
 	"sync/atomic"
+	"time"
 
 	"example.com/tenure"
+	"example.com/tenure/internal/fleet/link"
 )
 
-const (
-	// mostKept is how much of an answer is kept back until the tenant's lease
-	// has been looked at again, and how much of a request's body is kept so that
-	// it can be passed on a second time.
-	mostKept = 1 << 20
+// An attempt is one round trip to a peer.
+type attempt struct {
+	*Exchange
+	peer   *peer
+	url    url.URL
+	host   string
+	trace  httptrace.ClientTrace
+	ctx    context.Context
+	cancel context.CancelFunc
 
-	// PassedBy is the header of a request that a replica has passed on. It is
-	// not passed on again.
-	PassedBy = "Tenure-Fleet-Passed-By"
-	// Undone is the header of an answer which says that nothing was done for
-	// the request.
-	Undone = "Tenure-Fleet-Undone"
-)
+	conn     atomic.Pointer[conn] // nil until a managed transport has one
+	sent     atomic.Bool          // at least the headers may have reached the peer
+	admitted chan struct{}        // closed when the peer wants the body; nil if it is sent unasked
+	admit    func()
 
-// NewRequest prepares r for forwarding by the named replica.
-func NewRequest(r *http.Request, transport http.RoundTripper, by string) *Request {
-	return &Request{request: r, body: replay{rest: r.Body}, transport: transport, by: by}
+	mu       sync.Mutex
+	returned bool // RoundTrip has, so its goroutines must leave the response writer alone
 }
 
-// A Request is a request on its way to the tenant's owner.
-type Request struct {
-	request   *http.Request
-	body      replay
-	transport http.RoundTripper
-	by        string
-}
+// attemptKey is the context key of the attempt that caused a dial.
+type attemptKey struct{}
 
-// errUndone says that nothing was done for a request that was passed on.
-var errUndone = errors.New("nothing was done")
-
-// Forward passes the request on and answers it. It returns true, without an answer,
-// if nothing was done for the request and it can be passed on again.
-func (p *Request) Forward(gone context.Context, w http.ResponseWriter, addr string, isNew bool) (again bool, failure error) {
-	// A frozen owner takes the request and says nothing.
-	ctx, cancel := context.WithCancel(p.request.Context())
-	defer cancel()
-	defer context.AfterFunc(gone, cancel)()
-	target := &url.URL{Scheme: "http", Host: addr}
-	if strings.Contains(addr, "://") {
-		if u, err := url.Parse(addr); err == nil {
-			target = u
+// Forward sends the request to a replica. If the error is nil, it has relayed the
+// response; otherwise it has written nothing. It gives up when gone is cancelled.
+func (x *Exchange) Forward(gone context.Context, to Target) (link.Outcome, error) {
+	if x.body == nil {
+		var err error
+		if x.body, err = x.prepareBody(); err != nil {
+			return link.Done, err
 		}
 	}
-	var sent atomic.Bool // or a part of it: who can't be reached after that may have done it before
-	r := p.Rewind(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{WroteHeaders: func() { sent.Store(true) }}))
-	proxy := &httputil.ReverseProxy{
-		Transport: p.transport,
-		Rewrite: func(pr *httputil.ProxyRequest) {
-			// Handlers before this one may have taken a part of the path away, and
-			// those of the other replica do it, too. The proxy has taken away what it
-			// can't read of the query.
-			if came, err := url.ParseRequestURI(r.RequestURI); err == nil {
-				pr.Out.URL.Path, pr.Out.URL.RawPath, pr.Out.URL.RawQuery = came.Path, came.RawPath, came.RawQuery
-			}
-			pr.SetURL(target)
-			pr.Out.Host = pr.In.Host
-			pr.Out.Header["X-Forwarded-For"] = pr.In.Header["X-Forwarded-For"]
-			pr.SetXForwarded()
-			pr.Out.Header.Set(PassedBy, p.by)
-			// http's transport repeats a request that has one of these by itself when the
-			// connection breaks, done or not. It knows them only as they are spelled here.
-			for _, name := range []string{"Idempotency-Key", "X-Idempotency-Key"} {
-				if key, ok := pr.Out.Header[name]; ok {
-					delete(pr.Out.Header, name)
-					pr.Out.Header[strings.ToLower(name)] = key
-				}
-			}
-		},
-		ModifyResponse: func(response *http.Response) error {
-			nothing := response.Header.Get(Undone) != ""
-			response.Header.Del(Undone)
-			if nothing && !(isNew && response.StatusCode == http.StatusNotFound) { // else nobody knows more of it
-				return errUndone
-			}
-			for name := range response.Header { // handlers around this one have said it, and those around the owner's, too
-				w.Header().Del(name)
-			}
-			return nil
-		},
-		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
-			var dial *net.OpError
-			never := errors.Is(err, errUndone) || errors.As(err, &dial) && dial.Op == "dial" && !sent.Load()
-			if again = never && p.body.whole() && p.request.Context().Err() == nil; !again {
-				failure = &tenure.UnavailableError{MaybeApplied: !never, Reason: "the request was passed on to " + addr, Err: err}
-			}
-		},
+	a := &attempt{Exchange: x, peer: x.proxy.peer(to, time.Now()), host: x.r.Host, admit: func() {}}
+	a.ctx, a.cancel = context.WithCancel(x.r.Context())
+	defer a.cancel()
+	defer context.AfterFunc(gone, a.cancel)() // a frozen owner accepts the request and never responds
+	outcome, err := a.run()
+	if x.Relayed = err == nil; x.Relayed || x.body.stream == nil {
+		return outcome, err
 	}
-	proxy.ServeHTTP(w, r)
-	return again, failure
+	if failed := x.body.stream.result(); failed != nil && failed != io.EOF {
+		return link.Done, bodyError(failed)
+	}
+	if !x.body.stream.stop() && outcome == link.NotExecuted {
+		return outcome, &tenure.UnavailableError{Key: x.Tenant, Reason: errSpent.Error(), Err: err}
+	}
+	return outcome, err
 }
 
-// Rewind returns the request as it came, with all of its body.
-func (p *Request) Rewind(ctx context.Context) *http.Request {
-	r := p.request.Clone(ctx)
-	if r.Body != nil && r.Body != http.NoBody {
-		r.Body = p.body.again()
-		r.GetBody = func() (io.ReadCloser, error) {
-			if !p.body.whole() {
-				return nil, errors.New("the body is too long to be sent again")
-			}
-			return p.body.again(), nil
+func (a *attempt) run() (link.Outcome, error) {
+	a.trace = httptrace.ClientTrace{
+		GotConn:        func(info httptrace.GotConnInfo) { a.conn.Store(asConn(info.Conn)) },
+		WroteHeaders:   func() { a.sent.Store(true) },
+		Got1xxResponse: a.informational,
+	}
+	out, err := a.request(httptrace.WithClientTrace(context.WithValue(a.ctx, attemptKey{}, a), &a.trace))
+	if err != nil {
+		return link.NotExecuted, err
+	}
+	a.peer.unanswered.Store(true)
+	response, err := a.peer.transport.RoundTrip(out)
+	a.mu.Lock()
+	a.returned = true
+	a.mu.Unlock()
+	if err != nil {
+		return a.failed(err)
+	}
+	defer response.Body.Close()
+	a.peer.unanswered.Store(false)
+	got := parseReceipt(response.Header)
+	undone := response.Header[headerUndone] != nil
+	if !a.fromPeer(response, got) {
+		if undone || response.StatusCode/100 != 4 || response.StatusCode == http.StatusNotFound { // else probably its middleware
+			a.peer.noteUnidentified()
+		}
+		err := fmt.Errorf("%w in a response with status %d; if the owner's middleware sent it, use Fleet.Listener or Fleet.Wrap", link.ErrIdentity, response.StatusCode)
+		if undone {
+			return link.NotExecuted, err
+		}
+		return link.Unknown, err
+	}
+	switch {
+	case !undone:
+		return a.relay(response, got)
+	case response.StatusCode == http.StatusForbidden:
+		err = fmt.Errorf("%w: it requires mutual TLS", link.ErrUnreachable)
+	case response.StatusCode == http.StatusNotFound:
+		err = ErrNotFound
+	default:
+		err = ErrMoved
+	}
+	if !response.Close && response.ContentLength > 0 {
+		_, _ = io.CopyN(io.Discard, response.Body, smallBody) // keeps the connection
+	}
+	return link.NotExecuted, err
+}
+
+// failed classifies an error of RoundTrip. A failed dial proves nothing if the
+// transport had already sent the request on another connection.
+func (a *attempt) failed(err error) (link.Outcome, error) {
+	var op *net.OpError
+	switch {
+	case a.sent.Load():
+		return link.Unknown, err
+	case errors.Is(err, link.ErrIdentity):
+		if !a.peer.handshakes() { // else a probe finds out itself
+			a.peer.noteUnidentified()
+		}
+		return link.NotExecuted, err
+	case errors.Is(err, link.ErrUnreachable):
+		return link.NotExecuted, err
+	case errors.As(err, &op) && op.Op == "dial", a.peer.managed && a.conn.Load() == nil:
+		return link.NotExecuted, fmt.Errorf("%w: %w", link.ErrUnreachable, err)
+	}
+	return link.Unknown, err
+}
+
+func (p *peer) noteUnidentified() {
+	now := time.Now()
+	p.unidentified.Store(&now)
+}
+
+// fromPeer reports whether a response may be treated as the peer's.
+func (a *attempt) fromPeer(response *http.Response, got receipt) bool {
+	if a.peer.advert == "" || a.peer.handshakes() {
+		return true
+	}
+	c := a.conn.Load()
+	if got.proof == a.peer.id.Proof {
+		if c != nil {
+			c.identified.Store(true)
+		}
+		a.peer.unidentified.Store(nil)
+		return true
+	}
+	if response.Header[headerUndone] != nil {
+		return false
+	}
+	// The peer's middleware may have responded. A proxy can change the server
+	// behind a connection, so that is never enough to acknowledge a write.
+	acknowledges := response.StatusCode < http.StatusBadRequest && a.r.Method != http.MethodGet && a.r.Method != http.MethodHead
+	return c != nil && c.identified.Load() && !acknowledges || response.StatusCode == http.StatusTooManyRequests
+}
+
+// informational relays a 1xx response.
+func (a *attempt) informational(status int, header textproto.MIMEHeader) error {
+	if status == http.StatusContinue { // the server sends its own when the body is read
+		a.admit()
+		return nil
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.returned {
+		return nil
+	}
+	h := a.w.Header()
+	before := maps.Clone(h)
+	maps.Copy(h, header)
+	delete(h, headerReceipt)
+	a.w.WriteHeader(status)
+	clear(h)
+	maps.Copy(h, before)
+	return nil
+}
+
+// A heldBody is the body of one attempt. It reads nothing from the client until the
+// peer has admitted the request, so that a request of any size survives a move.
+type heldBody struct {
+	io.ReadCloser
+	attempt *attempt
+	trailer http.Header
+	open    bool
+}
+
+func (b *heldBody) Read(p []byte) (int, error) {
+	a := b.attempt
+	if !b.open && a.admitted != nil && a.sent.Load() { // a transport without tracing reports no admission
+		select {
+		case <-a.admitted:
+		case <-time.After(a.proxy.Patience + time.Second): // the peer would have declined by now
+		case <-a.ctx.Done():
+			return 0, a.ctx.Err()
+		case <-a.connClosed(): // the transport waits for this Read before it reports that
+			return 0, cmp.Or(a.ctx.Err(), io.ErrUnexpectedEOF)
 		}
 	}
-	return r
+	b.open = true
+	n, err := b.ReadCloser.Read(p)
+	if err == io.EOF {
+		for _, name := range a.body.trailers {
+			b.trailer[name] = a.r.Trailer[name]
+		}
+	}
+	return n, err
+}
+
+func (a *attempt) connClosed() <-chan struct{} {
+	if c := a.conn.Load(); c != nil {
+		return c.closed
+	}
+	return nil
 }

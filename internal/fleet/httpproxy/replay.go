@@ -2,6 +2,7 @@ package httpproxy
 
 import (
 	"bytes"
+	"errors"
 	"io"
 	"net/http"
 	"sync"
@@ -15,21 +16,36 @@ type replay struct {
 	mu     sync.Mutex
 	reader *replayed // the newest; the ones before it read no more
 	kept   bytes.Buffer
-	spent  bool // more was read than is kept
+	spent  bool  // more was read than is kept
+	err    error // of rest
 }
+
+var errSpent = errors.New("the request body is too large to send again")
 
 // again returns a reader of the whole body.
-func (b *replay) again() io.ReadCloser {
+func (b *replay) again() (io.ReadCloser, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	if b.spent {
+		return nil, errSpent
+	}
 	b.reader = &replayed{replay: b}
-	return io.NopCloser(b.reader)
+	return io.NopCloser(b.reader), nil
 }
 
-func (b *replay) whole() bool {
+// stop ends the current reader and reports whether the body can be read again.
+func (b *replay) stop() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	b.reader = nil
 	return !b.spent
+}
+
+// result returns io.EOF or the error that ended the body, or nil if there may be more.
+func (b *replay) result() error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.err
 }
 
 // A replayed reads a body from its beginning. What one reads while the next one
@@ -52,6 +68,7 @@ func (r *replayed) Read(data []byte) (int, error) {
 	n, err := r.rest.Read(data)
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	r.err = err
 	if !r.spent {
 		r.kept.Write(data[:n])
 	}
@@ -71,6 +88,9 @@ func (r *replayed) readKept(data []byte) (int, error) {
 	}
 	n := copy(data, r.kept.Bytes()[min(r.at, r.kept.Len()):])
 	r.at += n
+	if n == 0 && r.err != nil {
+		return 0, r.err
+	}
 	r.spent = r.spent || n == 0 && r.kept.Len() >= mostKept
 	return n, nil
 }

@@ -3,6 +3,7 @@ package httpproxy
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -10,51 +11,100 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"example.com/tenure"
 )
 
 // A Gate reports whether a lease is still held.
 type Gate interface{ AssertHeld() error }
 
-// NewResponse returns a response to r that reaches w only while the lease is held.
-// A stream stays writable for lastWords after the handler's context is cancelled.
-func NewResponse(w http.ResponseWriter, r *http.Request, lease Gate, lastWords time.Duration) *Response {
-	return &Response{inner: w, before: w.Header().Clone(), lease: lease, lastWords: lastWords, closes: r.ProtoMajor == 1}
-}
-
-// Serve calls serve with a copy of r that is bound to ctx.
-func (a *Response) Serve(ctx context.Context, r *http.Request, serve func(*http.Request) error) error {
-	a.ctx = ctx
+// Serve calls a handler with a request that is bound to ctx, and a response that
+// reaches the client only while the lease is held. Commit or Discard must follow.
+func (x *Exchange) Serve(ctx context.Context, lease Gate, serve func(http.ResponseWriter, *http.Request) error) (err error) {
+	r := x.r
+	if x.body != nil {
+		if r, err = x.rewind(); err != nil {
+			return err
+		}
+	}
+	a := &x.response
+	a.exchange, a.inner, a.lease, a.ctx = x, x.w, lease, ctx
+	a.lastWords, a.closes = x.proxy.Patience/10, x.arrived.ProtoMajor == 1
+	if h := x.w.Header(); len(h) > 0 {
+		delete(h, headerReceipt)
+		a.before = h.Clone()
+	}
 	defer a.leaveConn()
 	served := r.WithContext(ctx)
-	if a.reads = r.Body != nil && r.Body != http.NoBody; a.reads {
-		served.Body = &boundBody{ReadCloser: r.Body, answer: a}
+	if a.reads = hasBody(r); a.reads {
+		a.body = boundBody{ReadCloser: r.Body, answer: a}
+		served.Body = &a.body
 	}
-	defer func() {
-		if form := served.MultipartForm; form != nil && form != r.MultipartForm {
-			_ = form.RemoveAll() // the server does it only for the request that it has made
-		}
-	}()
-	return serve(served)
+	defer removeUploads(served, x.r)
+	if err := serve(a, served); err != nil {
+		return err
+	}
+	return a.dropped
 }
 
-// Commit sends what is buffered. The caller must have checked the lease after Serve.
-func (a *Response) Commit() {
-	a.closeIfSpoiled()
-	a.release()
+// Commit sends what Serve buffered, if it ran. The caller must have checked the
+// lease after Serve.
+func (x *Exchange) Commit() {
+	if a := &x.response; a.inner != nil {
+		a.closeIfSpoiled()
+		x.closeIfUnread()
+		a.sign(true)
+		a.release()
+	}
 }
 
 // Discard drops what the handler wrote, so that the caller can send an error. If a
 // part has been sent already, it aborts the response by panicking.
-func (a *Response) Discard() {
-	if a.streams {
+func (x *Exchange) Discard() {
+	a := &x.response
+	switch {
+	case a.hijacked:
 		panic(http.ErrAbortHandler)
+	case a.streams:
+		abort(x.w)
+	case a.inner != nil:
+		clear(a.Header())
+		maps.Copy(a.Header(), a.before)
+		a.closeIfSpoiled()
 	}
-	clear(a.Header())
-	maps.Copy(a.Header(), a.before)
-	a.closeIfSpoiled()
+}
+
+// sign adds the receipt to the header of a forwarded request's response.
+func (a *Response) sign(buffered bool) {
+	x := a.exchange
+	if !x.Forwarded || a.streams {
+		return
+	}
+	h := a.Header()
+	delete(h, headerUndone) // a handler that proxies may have copied it, and has run
+	if !x.origin.present {
+		return
+	}
+	r := x.proxy.receipt()
+	r.buffered, r.length = buffered, h["Content-Length"] != nil
+	if buffered && x.origin.wantSum {
+		r.sum = strconv.Itoa(cmp.Or(a.status, http.StatusOK)) + ":" + checksum(a.kept.Bytes())
+	}
+	for name := range a.before {
+		if len(h[name]) == 0 {
+			r.unset = append(r.unset, name)
+		}
+	}
+	for _, name := range []string{"Content-Type", "Date"} { // nil suppresses the server's default
+		if values, ok := h[name]; ok && values == nil {
+			r.unset = append(r.unset, name)
+		}
+	}
+	h[headerReceipt] = []string{r.String()}
 }
 
 func (a *Response) closeIfSpoiled() {
@@ -104,6 +154,11 @@ func (b *boundBody) inTime(read func() error) error {
 
 // A Response is a response that waits for the second look at the lease.
 type Response struct {
+	exchange  *Exchange
+	body      boundBody
+	dropped   error // why a Write lost data; the response must not end as a complete one
+	switched  bool  // the handler has sent status 101
+	hijacked  bool
 	inner     http.ResponseWriter
 	before    http.Header // as middleware had set it
 	lease     Gate
@@ -159,6 +214,10 @@ func (a *Response) Header() http.Header { return a.inner.Header() }
 // WriteHeader keeps the status.
 func (a *Response) WriteHeader(status int) {
 	switch {
+	case status == http.StatusSwitchingProtocols:
+		a.sign(false)
+		a.switched = true
+		a.inner.WriteHeader(status)
 	case status < 200: // informational
 		a.inner.WriteHeader(status)
 	case a.status == 0:
@@ -168,6 +227,9 @@ func (a *Response) WriteHeader(status int) {
 
 // Write keeps the data, as long as there is room.
 func (a *Response) Write(data []byte) (n int, err error) {
+	if a.dropped != nil {
+		return 0, a.dropped
+	}
 	if !a.streams && a.kept.Len()+len(data) <= mostKept {
 		return a.kept.Write(data)
 	}
@@ -175,12 +237,15 @@ func (a *Response) Write(data []byte) (n int, err error) {
 		n, err = a.inner.Write(data)
 		return err
 	})
+	if errors.Is(err, tenure.ErrFenced) { // the lease may resume, but the data is lost
+		a.dropped = err
+	}
 	return n, err
 }
 
 // send lets what was kept go, and then what comes next, if the lease is held.
 func (a *Response) send(next func() error) error {
-	if err := a.lease.AssertHeld(); err != nil {
+	if err := cmp.Or(a.dropped, a.lease.AssertHeld()); err != nil {
 		return err
 	}
 	if !a.streams && (a.closes && a.reads && !a.read.Load() || a.isSpoiled()) {
@@ -192,6 +257,7 @@ func (a *Response) send(next func() error) error {
 		}
 		_ = a.SetWriteDeadline(a.end)
 	})()
+	a.sign(false)
 	a.release()
 	return next()
 }
@@ -219,8 +285,15 @@ func (a *Response) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 		return nil, nil, err
 	}
 	conn, data, err := http.NewResponseController(a.inner).Hijack()
-	a.streams = a.streams || err == nil
-	return conn, data, err
+	if err != nil {
+		return nil, nil, err
+	}
+	if x := a.exchange; x.origin.present && !a.streams && !a.switched {
+		conn = &receiptConn{Conn: conn, pending: headerReceipt + ": " + x.proxy.receipt().String() + "\r\n"}
+		data.Writer.Reset(conn)
+	}
+	a.streams, a.hijacked = true, true
+	return conn, data, nil
 }
 
 // SetReadDeadline is that of http.ResponseController.

@@ -1,0 +1,126 @@
+package fleet
+
+import (
+	"context"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"example.com/tenure/internal/fleet/httpproxy"
+	"example.com/tenure/internal/fleet/link"
+)
+
+// advertAttr is the parameter of the member key that holds a [link.Advert].
+const advertAttr = "hop"
+
+// peers is this process's end of the connections between replicas.
+type peers struct {
+	advert      link.Advert // as announced at Join
+	local       link.Local
+	proxy       httpproxy.Proxy
+	listening   sync.Once
+	servesHTTP  atomic.Bool // Handle has been called, so Addr speaks HTTP
+	lastWarning atomic.Pointer[time.Time]
+}
+
+// initPeers runs in Join, before the replica announces itself.
+func (f *Fleet[T]) initPeers() {
+	cfg, p := &f.cfg, &f.peers
+	p.advert = link.NewAdvert()
+	p.local = link.Local{Identity: p.advert.Identity(), Dial: defaultDialer.DialContext}
+	if t := httpproxy.Manageable(cfg.Transport); t != nil && t.DialContext != nil {
+		p.local.Dial = t.DialContext
+	}
+	if cfg.TLS != nil {
+		p.local.TLS = cfg.TLS.ReplicaConfig()
+		p.advert += link.Handshake + link.TLS
+		p.local.RequireTLS = !cfg.TLS.Migrate
+	}
+	drained, endStreams := context.WithCancel(f.life)
+	context.AfterFunc(f.drained, func() {
+		defer endStreams()
+		select {
+		case <-time.After(cfg.Patience):
+		case <-drained.Done():
+		}
+	})
+	p.proxy = httpproxy.Proxy{
+		Local: &p.local, Transport: cfg.Transport, Replica: cfg.Replica, Addr: cfg.Addr, Gateway: cfg.Open == nil,
+		Patience: cfg.Patience, TTL: cfg.TTL, Drained: drained,
+	}
+	f.attrs.Set(advertAttr, string(p.advert))
+}
+
+func (p *peers) close() { p.proxy.Close() }
+
+// Listener wraps the TCP listener at Config.Addr:
+//
+//	err := server.Serve(f.Listener(l))
+//
+// Other replicas then verify this replica's identity on each connection before they
+// send anything else, with mutual TLS if Config.TLS is set. Connections of clients
+// pass through unchanged. Wrap every listener to which replicas forward, below any
+// TLS of the server's own. It needs a TCP path between replicas, with no HTTP proxy.
+func (f *Fleet[T]) Listener(l net.Listener) net.Listener {
+	if !f.peers.advert.Has(link.Handshake) {
+		f.peers.listening.Do(func() { f.setAttr(advertAttr, string(f.peers.advert+link.Handshake)) })
+	}
+	return f.peers.local.Listen(l)
+}
+
+// FromReplica reports whether a connection of [Fleet.Listener] comes from a member
+// of the fleet. local is the value that the connection's LocalAddr returned.
+func (f *Fleet[T]) FromReplica(local net.Addr) bool {
+	peer, _ := f.peers.local.Accepted(local)
+	return peer
+}
+
+// A Hop is the replica to which [Fleet.Route] forwards a call.
+type Hop struct {
+	Owner Owner
+
+	to    *ElsewhereError
+	local *link.Local
+}
+
+// ID identifies the replica's process. Key connection pools by it: another process
+// may get the same name and address.
+func (h Hop) ID() string { return h.to.id }
+
+// Gone returns a context that is cancelled when the replica's leases have expired.
+// Stop waiting for its response then.
+func (h Hop) Gone() context.Context { return h.to.gone }
+
+// Dial connects to a [Fleet.Listener] of the replica at addr, which has the form of
+// Config.Addr. It fails unless that very process responds.
+func (h Hop) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	return h.local.Connect(ctx, httpproxy.HostPort(addr), h.to.advert)
+}
+
+// Drained returns a context that is cancelled Patience after Drain has returned, or
+// at Close. A transport ends the streams that it forwards then, so that they do not
+// block its server's shutdown.
+func (f *Fleet[T]) Drained() context.Context { return f.peers.proxy.Drained }
+
+// probe returns an error if a replica is unreachable, and nil if it is reachable or
+// the protocol at its address is unknown.
+func (f *Fleet[T]) probe(ctx context.Context, to *ElsewhereError) error {
+	switch {
+	case to.Owner.Addr == "":
+		return nil
+	case f.peers.servesHTTP.Load():
+		return f.peers.proxy.Probe(ctx, to.target())
+	case !to.advert.Has(link.Handshake):
+		return nil
+	}
+	conn, err := f.peers.local.Connect(ctx, httpproxy.HostPort(to.Owner.Addr), to.advert)
+	if err == nil {
+		_ = conn.Close()
+	}
+	return err
+}
+
+func (e *ElsewhereError) target() httpproxy.Target {
+	return httpproxy.Target{Addr: e.Owner.Addr, Advert: e.advert}
+}

@@ -1,0 +1,164 @@
+package fleet
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"example.com/tenure"
+	"example.com/tenure/holder"
+	"example.com/tenure/internal/fleet/link"
+)
+
+// The pause between attempts to forward a call doubles from firstPause to
+// longestPause. A change of owner ends it early.
+const (
+	firstPause   = 2 * time.Millisecond
+	longestPause = 50 * time.Millisecond
+)
+
+// An Outcome says whether a call ran.
+type Outcome int
+
+// The outcomes of a call.
+const (
+	// Unknown means that the call may have taken effect. It is never repeated.
+	Unknown = Outcome(link.Unknown)
+	// NotExecuted means that the call did not run, so it is safe to repeat.
+	NotExecuted = Outcome(link.NotExecuted)
+	// Done means that the call has its final result, which may be an error.
+	Done = Outcome(link.Done)
+)
+
+// A Call is a request in any protocol, for [Fleet.Route].
+type Call[T any] struct {
+	Tenant string
+	// Method names the kind of call, such as an HTTP pattern or a gRPC method.
+	Method string
+	// Serve runs the call on this replica, like the work of [Fleet.Do]. A call
+	// that sends results before it returns must check the lease before each.
+	Serve func(ctx context.Context, t T, lease *holder.Lease) error
+	// Delete makes the call [Fleet.Delete]. Serve is then not used.
+	Delete bool
+	// Forward sends the call to another replica. It must be nil for a call that
+	// was forwarded to this replica, so that no call takes a second hop.
+	//
+	// After NotExecuted, Route tries again unless the error matches
+	// [tenure.ErrUnavailable]. If the other replica reported [ErrNoTenant],
+	// return that.
+	Forward func(ctx context.Context, to Hop) (Outcome, error)
+}
+
+// Route runs a call on the replica that serves its tenant, at most once. It waits
+// and retries for up to Patience while the tenant moves. It is the routing loop of
+// [Fleet.Handle], for use by other transports.
+//
+// The errors are those of [Fleet.Do] and of Call.Forward. Without Forward, a
+// tenant of another replica gives NotExecuted and an [*ElsewhereError].
+func (f *Fleet[T]) Route(ctx context.Context, c Call[T]) (Outcome, error) {
+	if c.Serve == nil && !c.Delete {
+		return NotExecuted, &tenure.InvalidError{Field: "serve", Value: "nil", Bound: "a function that runs the call"}
+	}
+	q := &query{tenant: c.Tenant, route: c.Method}
+	for pause := firstPause; ; pause = min(2*pause, longestPause) {
+		outcome, err := f.runHere(ctx, q, c)
+		to, moved := err.(*ElsewhereError)
+		if outcome != NotExecuted || !moved || c.Forward == nil {
+			return outcome, err
+		}
+		if q.deadline.IsZero() {
+			q.deadline = time.Now().Add(f.cfg.Patience)
+		}
+		f.metrics.Forwarded()
+		outcome, err = c.Forward(ctx, Hop{Owner: to.Owner, to: to, local: &f.peers.local})
+		if outcome == Done || outcome == NotExecuted && to.isNew && errors.Is(err, ErrNoTenant) { // no replica knows better
+			return outcome, err
+		}
+		if ctx.Err() == nil {
+			f.noteForwardFailure(to, outcome, err)
+		}
+		if outcome != NotExecuted {
+			return Unknown, &tenure.UnavailableError{Key: q.tenant, MaybeApplied: true, Reason: "no valid response from replica " + to.Owner.Replica, Err: err}
+		}
+		if errors.Is(err, tenure.ErrUnavailable) {
+			return NotExecuted, err
+		}
+		if stopped := f.pause(ctx, q, to, pause); stopped != nil {
+			reason := "cannot forward to replica " + to.Owner.Replica
+			if err != nil {
+				reason += " (" + err.Error() + ")" // as text: a stale ErrNoTenant must not match
+			}
+			return NotExecuted, &tenure.UnavailableError{Key: q.tenant, Reason: reason, Err: stopped}
+		}
+	}
+}
+
+// runHere runs a call on this replica, or returns NotExecuted and the reason.
+func (f *Fleet[T]) runHere(ctx context.Context, q *query, c Call[T]) (Outcome, error) {
+	if c.Delete {
+		err := f.delete(ctx, q)
+		switch err := err.(type) { // errors of Erase are wrapped, and do not match
+		case *ElsewhereError:
+			return NotExecuted, err
+		case *tenure.UnavailableError:
+			if !err.MaybeApplied {
+				return NotExecuted, err
+			}
+		}
+		return outcomeOf(err), err
+	}
+	p, err := f.resolve(ctx, q)
+	if err != nil {
+		return NotExecuted, err
+	}
+	err = f.do(ctx, p, func(ctx context.Context, t T) error { return c.Serve(ctx, t, p.lease) })
+	return outcomeOf(err), err
+}
+
+// outcomeOf classifies the result of a call that has started on this replica.
+func outcomeOf(err error) Outcome {
+	if err != nil && again(err) {
+		return Unknown
+	}
+	return Done
+}
+
+// pause waits before the next attempt. It returns an error if there is to be none.
+func (f *Fleet[T]) pause(ctx context.Context, q *query, tried *ElsewhereError, d time.Duration) error {
+	left := time.Until(q.deadline)
+	if left <= 0 {
+		return context.DeadlineExceeded
+	}
+	var changed <-chan struct{}
+	if !tried.isNew { // a name that never gets a record would leave its channel behind
+		f.mu.Lock()
+		changed = f.nextChange(q.tenant)
+		f.mu.Unlock()
+	}
+	select {
+	case <-changed:
+	case <-time.After(min(d, left)):
+	case <-ctx.Done():
+	}
+	return ctx.Err()
+}
+
+// noteForwardFailure counts a failed attempt, and logs at most one per logInterval.
+func (f *Fleet[T]) noteForwardFailure(to *ElsewhereError, outcome Outcome, err error) {
+	const logInterval = 10 * time.Second
+	reason := "interrupted"
+	switch {
+	case errors.Is(err, link.ErrIdentity):
+		reason = "identity"
+	case errors.Is(err, link.ErrUnreachable):
+		reason = "unreachable"
+	case outcome == NotExecuted:
+		f.metrics.ForwardFailed("moved")
+		return
+	}
+	f.metrics.ForwardFailed(reason)
+	now, last := time.Now(), f.peers.lastWarning.Load()
+	if (last == nil || now.Sub(*last) >= logInterval) && f.peers.lastWarning.CompareAndSwap(last, &now) {
+		f.cfg.Logger.Warn("cannot forward a request", "replica", to.Owner.Replica, "addr", to.Owner.Addr, "reason", reason, "error", err)
+	}
+}

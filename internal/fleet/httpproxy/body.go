@@ -1,0 +1,243 @@
+package httpproxy
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"mime"
+	"mime/multipart"
+	"net/http"
+	"reflect"
+	"strings"
+)
+
+// smallBody is the largest body that is likely to arrive with its headers.
+const smallBody = 4 << 10
+
+func hasBody(r *http.Request) bool { return r.Body != nil && r.Body != http.NoBody }
+
+// fromServer reports whether a body or response writer comes straight from
+// net/http's server, so that no middleware can be rewriting its bytes. A wrong
+// "no" only costs extra checks.
+func fromServer(t reflect.Type) bool {
+	switch t.String() {
+	case "*http.body", "*http.expectContinueReader", "*http.http2requestBody", "*http.response", "*http.http2responseWriter":
+		return true
+	}
+	return false
+}
+
+// A recorder keeps what the tenant function reads from a body, because the owner
+// calls that function again.
+type recorder struct {
+	io.ReadCloser
+	kept     []byte
+	active   bool
+	overflow bool // the function read more than is kept
+	replaced bool // the function set Request.Body
+}
+
+func (rec *recorder) call(tenant func(*http.Request) string, r *http.Request) string {
+	if !hasBody(r) {
+		return tenant(r)
+	}
+	rec.ReadCloser, rec.active, r.Body = r.Body, true, rec
+	name := tenant(r)
+	rec.active = false
+	if rec.replaced = r.Body != io.ReadCloser(rec); !rec.replaced {
+		r.Body = rec.ReadCloser
+	}
+	return name
+}
+
+func (rec *recorder) Read(p []byte) (int, error) {
+	n, err := rec.ReadCloser.Read(p)
+	if rec.active {
+		if rec.overflow = rec.overflow || len(rec.kept)+n > mostKept; !rec.overflow {
+			rec.kept = append(rec.kept, p[:n]...)
+		}
+	}
+	return n, err
+}
+
+func (rec *recorder) Close() error {
+	if rec.active { // the rest may have to be forwarded
+		return nil
+	}
+	return rec.ReadCloser.Close()
+}
+
+// An outBody is a request's body, prepared for any number of attempts.
+type outBody struct {
+	data     []byte  // all of it, if stream is nil
+	stream   *replay // nil if the body is in memory
+	length   int64   // -1 if unknown
+	sum      string  // checksum of data, if middleware may have rewritten it
+	trailers []string
+	encoder  io.Closer // stops the encoding of a multipart form
+}
+
+var errConsumed = &StatusError{http.StatusInternalServerError, "cannot forward the request: middleware or the tenant function consumed its body; restore Request.Body after reading it"}
+
+// prepareBody recovers the body that the owner's middleware needs to see.
+func (x *Exchange) prepareBody() (*outBody, error) {
+	r, rec := x.r, &x.recorder
+	if rec.ReadCloser == nil {
+		if r.ContentLength > 0 {
+			return encodeForm(r)
+		}
+		return &outBody{}, nil
+	}
+	source, head := rec.ReadCloser, rec.kept
+	if rec.overflow {
+		if !rec.replaced || !hasBody(r) {
+			return encodeForm(r)
+		}
+		source, head = r.Body, nil
+	}
+	direct := fromServer(reflect.TypeOf(source))
+	parsed := len(r.PostForm) > 0 || r.MultipartForm != nil
+	var err error
+	switch {
+	case parsed || r.ContentLength == 0 || !direct && r.ContentLength >= 0: // ContentLength may no longer be true; HTTP/2 has no NoBody
+		head, err = readAhead(head, source)
+	case r.ContentLength > 0 && r.ContentLength <= smallBody && head == nil && r.Header["Expect"] == nil:
+		// One read usually returns all of it, and the request then takes one write.
+		head = make([]byte, r.ContentLength)
+		var n int
+		n, err = source.Read(head)
+		if head = head[:n]; err == nil && int64(n) == r.ContentLength && r.Trailer == nil {
+			err = io.EOF
+		}
+	}
+	b := &outBody{length: r.ContentLength}
+	for name := range r.Trailer {
+		b.trailers = append(b.trailers, name)
+	}
+	switch {
+	case err == nil:
+		b.stream = &replay{rest: source}
+		b.stream.kept.Write(head)
+		if !direct {
+			b.length = -1
+		}
+	case err != io.EOF && !errors.Is(err, http.ErrBodyReadAfterClose):
+		return nil, bodyError(err)
+	case parsed && len(bytes.TrimSpace(head)) == 0, len(head) == 0 && r.ContentLength > 0, direct && int64(len(head)) < r.ContentLength:
+		return encodeForm(r)
+	default:
+		b.data, b.length = head, int64(len(head))
+		if !direct && !x.proxy.Gateway {
+			b.sum = checksum(head)
+		}
+	}
+	return b, nil
+}
+
+// readAhead appends to head until it has mostKept bytes, or returns an error such as io.EOF.
+func readAhead(head []byte, source io.Reader) ([]byte, error) {
+	buf := bytes.NewBuffer(head)
+	_, err := io.CopyN(buf, source, int64(mostKept-len(head)))
+	return buf.Bytes(), err
+}
+
+// bodyError describes a failure to read the client's body.
+func bodyError(err error) error {
+	status := http.StatusBadRequest
+	if tooLarge := new(*http.MaxBytesError); errors.As(err, tooLarge) {
+		status = http.StatusRequestEntityTooLarge
+	}
+	return &StatusError{status, "cannot read the request body: " + err.Error()}
+}
+
+// encodeForm rebuilds a consumed body from the form that was parsed from it.
+func encodeForm(r *http.Request) (*outBody, error) {
+	kind, params, _ := mime.ParseMediaType(r.Header.Get("Content-Type"))
+	if kind == "application/x-www-form-urlencoded" && len(r.PostForm) > 0 {
+		data := []byte(r.PostForm.Encode())
+		return &outBody{data: data, length: int64(len(data))}, nil
+	}
+	form := r.MultipartForm
+	if !strings.HasPrefix(kind, "multipart/") || form == nil || len(form.Value)+len(form.File) == 0 {
+		return nil, errConsumed
+	}
+	out, in := io.Pipe()
+	go func() { in.CloseWithError(writeMultipart(in, form, params["boundary"])) }()
+	return &outBody{stream: &replay{rest: out}, length: -1, encoder: out}, nil
+}
+
+func writeMultipart(to io.Writer, form *multipart.Form, boundary string) error {
+	w := multipart.NewWriter(to)
+	if err := w.SetBoundary(boundary); err != nil {
+		return err
+	}
+	for name, values := range form.Value {
+		for _, value := range values {
+			if err := w.WriteField(name, value); err != nil {
+				return err
+			}
+		}
+	}
+	for _, files := range form.File {
+		for _, file := range files {
+			if err := writeFile(w, file); err != nil {
+				return err
+			}
+		}
+	}
+	return w.Close()
+}
+
+func writeFile(w *multipart.Writer, file *multipart.FileHeader) error {
+	part, err := w.CreatePart(file.Header)
+	if err != nil {
+		return err
+	}
+	content, err := file.Open()
+	if err != nil {
+		return err
+	}
+	defer content.Close()
+	_, err = io.Copy(part, content)
+	return err
+}
+
+// open returns a reader of the whole body, and stops the previous reader.
+func (b *outBody) open() (io.ReadCloser, error) {
+	switch {
+	case b.stream != nil:
+		return b.stream.again()
+	case len(b.data) == 0:
+		return http.NoBody, nil
+	}
+	return io.NopCloser(bytes.NewReader(b.data)), nil
+}
+
+func (b *outBody) close() {
+	if b.encoder != nil {
+		_ = b.encoder.Close()
+	}
+}
+
+// closeIfUnread ends the client's connection with this response if the body is
+// held back or an attempt may still be reading it.
+// The server would otherwise wait for the rest first.
+func (x *Exchange) closeIfUnread() {
+	held := x.Forwarded && x.arrived.Header["Expect"] != nil && !x.response.read.Load()
+	reading := x.body != nil && x.body.stream != nil && x.body.stream.result() != io.EOF
+	if (held || reading) && x.arrived.ProtoMajor == 1 {
+		x.w.Header().Set("Connection", "close")
+	}
+}
+
+// rewind returns the request for a local handler after an attempt to forward it.
+func (x *Exchange) rewind() (r *http.Request, err error) {
+	r = x.r.WithContext(x.r.Context())
+	if r.Body, err = x.body.open(); err != nil {
+		return nil, err
+	}
+	if len(x.recorder.kept) > 0 || x.recorder.replaced {
+		x.tenantFunc(r) // the handler expects the body as this function leaves it
+	}
+	return r, nil
+}

@@ -1,0 +1,278 @@
+package httpproxy
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"maps"
+	"net"
+	"net/http"
+	"net/url"
+	"strconv"
+	"strings"
+	"sync/atomic"
+)
+
+// An Exchange is one request on its way through a fleet's handler.
+type Exchange struct {
+	Tenant    string
+	Forwarded bool // by another replica
+	Relayed   bool // the response of another replica has been sent
+
+	proxy      *Proxy
+	w          http.ResponseWriter
+	arrived    *http.Request // as the server and middleware passed it
+	r          *http.Request // as the client sent it
+	tenantFunc func(*http.Request) string
+	origin     origin
+	recorder   recorder
+	body       *outBody // nil until the first attempt to forward
+	response   Response
+}
+
+// origin holds the fields of an envelope that are not part of the request.
+type origin struct {
+	present bool
+	tenant  string
+	bodySum string
+	wantSum bool
+}
+
+// Receive starts an exchange, which the caller must close. It returns nil if it has
+// responded itself: to an identity check, or to a request that must not run here.
+func (p *Proxy) Receive(w http.ResponseWriter, r *http.Request, tenant func(*http.Request) string) *Exchange {
+	if p.intercept(w, r) {
+		return nil
+	}
+	x := &Exchange{proxy: p, w: w, arrived: r, r: r, tenantFunc: tenant, Forwarded: first(r.Header, headerPassedBy) != ""}
+	if !x.Forwarded {
+		x.Tenant = x.recorder.call(tenant, r)
+		return x
+	}
+	x.r, x.origin = p.restore(r)
+	// A request that the handler derives from this one may be forwarded again.
+	delete(x.r.Header, headerPassedBy)
+	delete(x.r.Header, headerEnvelope)
+	if err := x.verify(); err != nil {
+		x.Fail(http.StatusBadGateway, "cannot forward the request: "+err.Error())
+		x.Close()
+		return nil
+	}
+	return x
+}
+
+// verify finds the tenant of a forwarded request, and checks that the second pass
+// through the service's middleware did not change the request's meaning.
+func (x *Exchange) verify() error {
+	if x.origin.bodySum != "" {
+		body, err := io.ReadAll(io.LimitReader(x.r.Body, mostKept+1))
+		if err != nil {
+			return fmt.Errorf("read its body: %w", err)
+		}
+		if checksum(body) != x.origin.bodySum {
+			return fmt.Errorf("middleware rewrote its body on both replicas; %s", skipHint)
+		}
+		x.r.Body = io.NopCloser(bytes.NewReader(body))
+	}
+	if x.Tenant = x.tenantFunc(x.r); x.origin.present && x.Tenant != x.origin.tenant {
+		return fmt.Errorf("its tenant is %.64q at the sender and %.64q at the owner; do not remove what the tenant function reads", x.origin.tenant, x.Tenant)
+	}
+	return nil
+}
+
+const skipHint = "skip that middleware when Fleet.Forwarded is true"
+
+// intercept responds to requests that must not reach a handler.
+func (p *Proxy) intercept(w http.ResponseWriter, r *http.Request) bool {
+	status := http.StatusMisdirectedRequest
+	switch {
+	case r.Method == http.MethodOptions && r.Header[headerIdentify] != nil:
+		status = http.StatusNoContent
+	case first(r.Header, headerPassedBy) == "":
+		return false
+	case p.Local.RequireTLS && !p.mutualTLS(r):
+		status = http.StatusForbidden
+	case r.Header[headerEnvelope] == nil || p.addressed(r):
+		return false
+	}
+	w.Header().Set(headerReceipt, p.receipt().String())
+	if hasBody(r) && r.ProtoMajor == 1 { // the sender may hold it back
+		w.Header().Set("Connection", "close")
+	}
+	Decline(w)
+	w.WriteHeader(status)
+	return true
+}
+
+// Decline marks a response as one to a request that did not run, so that the
+// sender routes the request again.
+func Decline(w http.ResponseWriter) { w.Header().Set(headerUndone, "1") }
+
+func (p *Proxy) receipt() receipt {
+	return receipt{proof: p.Local.Identity.Proof, replica: url.QueryEscape(p.Replica)}
+}
+
+func (p *Proxy) addressed(r *http.Request) bool {
+	token, _, _ := strings.Cut(first(r.Header, headerEnvelope), "&")
+	return p.Local.Identity.Accepts(token)
+}
+
+func (p *Proxy) mutualTLS(r *http.Request) bool {
+	local, _ := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
+	_, secure := p.Local.Accepted(local)
+	return secure
+}
+
+// Forwarded reports whether a member of the fleet forwarded r to this process.
+func (p *Proxy) Forwarded(r *http.Request) bool {
+	return p.addressed(r) && (!p.Local.RequireTLS || p.mutualTLS(r))
+}
+
+// Wrap restores forwarded requests before next sees them.
+func (p *Proxy) Wrap(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if !p.Forwarded(r) { // it may be for another fleet of this process
+			next.ServeHTTP(w, r)
+			return
+		}
+		restored, _ := p.restore(r)
+		defer removeUploads(restored, r)
+		// These describe the hop's framing and encoding until Receive has seen them.
+		restored.Proto, restored.ProtoMajor, restored.ProtoMinor = r.Proto, r.ProtoMajor, r.ProtoMinor
+		if encodings := r.Header["Accept-Encoding"]; encodings != nil {
+			restored.Header["Accept-Encoding"] = encodings
+		}
+		w.Header().Set(headerReceipt, p.receipt().String())
+		next.ServeHTTP(w, restored)
+	})
+}
+
+// restore returns a copy of r as the sender received it. The caller has checked
+// the envelope's token.
+func (p *Proxy) restore(arrived *http.Request) (*http.Request, origin) {
+	r := arrived.WithContext(arrived.Context()) // shares Trailer, which the server fills in later
+	r.Header = maps.Clone(r.Header)
+	text := first(r.Header, headerEnvelope)
+	if text == "" {
+		return r, origin{}
+	}
+	if r.Header["Expect"] != nil && hasBody(r) {
+		r.Body = &expectedBody{ReadCloser: r.Body}
+	}
+	o := origin{present: true}
+	var repeats map[string]int
+	r.Proto, r.TLS = "HTTP/1.1", nil
+	for key, value := range fields(text) {
+		switch key {
+		case keyTenant:
+			o.tenant = value
+		case keyBodySum:
+			o.bodySum = value
+		case keyWantSum:
+			o.wantSum = true
+		case keyRemote:
+			r.RemoteAddr = value
+		case keyProto:
+			r.Proto = value
+		case keyLength:
+			r.ContentLength, _ = strconv.ParseInt(value, 10, 64)
+		case keyDelete:
+			delete(r.Header, value)
+		case keyHeader:
+			name, original, _ := strings.Cut(value, ":")
+			r.Header[name] = append(r.Header[name], original)
+		case keyRepeats:
+			if repeats == nil {
+				repeats = make(map[string]int)
+			}
+			name, count, _ := strings.Cut(value, ":")
+			repeats[name], _ = strconv.Atoi(count)
+		case keyTLS:
+			r.TLS = decodeTLS(value)
+		case keyCerts, keyChain:
+			p.restoreCertificates(r, arrived, key, value)
+		}
+	}
+	for name, values := range r.Header {
+		if endsInRepeat(values) && len(values) > repeats[name] { // middleware added it on both replicas
+			r.Header[name] = values[: len(values)-1 : len(values)-1]
+		}
+	}
+	r.ProtoMajor, r.ProtoMinor, _ = http.ParseHTTPVersion(r.Proto)
+	if r.TransferEncoding = nil; r.ContentLength < 0 && r.ProtoMajor == 1 {
+		r.TransferEncoding = []string{"chunked"}
+	}
+	return r, o
+}
+
+// restoreCertificates accepts a client's certificates only from a sender that has
+// presented one itself. The token is not enough: every reader of the cluster's
+// keys can derive it.
+func (p *Proxy) restoreCertificates(r, arrived *http.Request, key, value string) {
+	authenticated := p.mutualTLS(arrived) || arrived.TLS != nil && len(arrived.TLS.VerifiedChains) > 0
+	if r.TLS == nil || !authenticated {
+		return
+	}
+	if certs := decodeCertificates(value); key == keyCerts {
+		r.TLS.PeerCertificates = certs
+	} else if len(certs) > 0 {
+		r.TLS.VerifiedChains = append(r.TLS.VerifiedChains, certs)
+	}
+}
+
+// An expectedBody is a body that the sender holds back until its first Read.
+type expectedBody struct {
+	io.ReadCloser
+	requested atomic.Bool
+}
+
+func (b *expectedBody) Read(p []byte) (int, error) {
+	b.requested.Store(true)
+	return b.ReadCloser.Read(p)
+}
+
+// Close requests the body first, because the server's Close waits for it.
+func (b *expectedBody) Close() error {
+	if !b.requested.Load() {
+		_, _ = b.Read(make([]byte, 1))
+	}
+	return b.ReadCloser.Close()
+}
+
+// Fail sends an error response.
+func (x *Exchange) Fail(status int, text string) {
+	x.identify()
+	x.closeIfUnread()
+	http.Error(x.w, text, status)
+}
+
+// NoContent sends the response to a request that succeeded without a handler.
+func (x *Exchange) NoContent() {
+	x.identify()
+	x.closeIfUnread()
+	x.w.WriteHeader(http.StatusNoContent)
+}
+
+// identify adds a receipt to a response that no handler wrote.
+func (x *Exchange) identify() {
+	if x.origin.present && !x.response.streams {
+		x.w.Header().Set(headerReceipt, x.proxy.receipt().String())
+	}
+}
+
+// Close releases what the exchange holds. It must also run during a panic.
+func (x *Exchange) Close() {
+	x.identify() // middleware may recover and respond
+	if x.body != nil {
+		x.body.close()
+	}
+	removeUploads(x.r, x.arrived)
+}
+
+// removeUploads deletes the temporary files of a form that was parsed on a copy of
+// a request. The server only deletes those of the original.
+func removeUploads(copied, original *http.Request) {
+	if form := copied.MultipartForm; form != nil && form != original.MultipartForm {
+		_ = form.RemoveAll()
+	}
+}

@@ -1,0 +1,190 @@
+package httpproxy
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"example.com/tenure/internal/fleet/link"
+)
+
+const copySize = 32 << 10
+
+var buffers = sync.Pool{New: func() any { return new(bytes.Buffer) }}
+
+func recycle(buf *bytes.Buffer) {
+	if buf.Cap() <= 4*copySize {
+		buf.Reset()
+		buffers.Put(buf)
+	}
+}
+
+var errRewritten = &StatusError{http.StatusBadGateway, "the request ran, but middleware would rewrite its response on both replicas; " + skipHint}
+
+// relay sends the peer's response to the client.
+func (a *attempt) relay(response *http.Response, got receipt) (link.Outcome, error) {
+	delete(response.Header, headerReceipt)
+	if response.StatusCode == http.StatusSwitchingProtocols {
+		return a.tunnel(response)
+	}
+	declared := slices.Sorted(maps.Keys(response.Trailer)) // reading the body adds the others
+	buf := buffers.Get().(*bytes.Buffer)
+	defer recycle(buf)
+	complete := false
+	if got.buffered { // so a broken connection can still become an error response
+		_, err := io.CopyN(buf, response.Body, mostKept+1)
+		if complete = err == io.EOF; err != nil && !complete {
+			return link.Unknown, err
+		}
+		if a.rewritten(response.StatusCode, got.sum, buf.Bytes()) {
+			return link.Done, errRewritten
+		}
+	}
+	a.writeHeader(response, got, declared)
+	if buf.Len() > 0 {
+		_, _ = buf.WriteTo(a.w) // a client that has gone needs no response
+	}
+	if !complete {
+		buf.Grow(copySize)
+		if err := a.stream(response, buf.AvailableBuffer()[:copySize]); err != nil {
+			abort(a.w)
+		}
+	}
+	if len(response.Trailer) > 0 {
+		_ = http.NewResponseController(a.w).Flush() // trailers need chunked encoding
+	}
+	for name, values := range response.Trailer {
+		if !slices.Contains(declared, name) {
+			name = http.TrailerPrefix + name
+		}
+		a.w.Header()[name] = values
+	}
+	return link.Done, nil
+}
+
+// rewritten reports whether the owner's middleware changed the body of a successful
+// response. Middleware that changes the status has replaced the response instead.
+func (a *attempt) rewritten(status int, sum string, body []byte) bool {
+	if sum == "" || status/100 != 2 || status == http.StatusNoContent || a.r.Method == http.MethodHead {
+		return false
+	}
+	written, sameStatus := strings.CutPrefix(sum, strconv.Itoa(status)+":")
+	return sameStatus && written != checksum(body)
+}
+
+func (a *attempt) writeHeader(response *http.Response, got receipt, trailers []string) {
+	h := a.w.Header()
+	for name, values := range response.Header {
+		switch name {
+		case "Connection", "Keep-Alive", "Proxy-Connection":
+		case "Content-Length":
+			// Middleware that compresses does not expect a length that the handler did not set.
+			if got.length || got.proof == "" || a.r.Method == http.MethodHead {
+				h[name] = values
+			}
+		default:
+			h[name] = values // replaces what the same middleware has set here
+		}
+	}
+	for _, name := range got.unset {
+		if response.Header[name] == nil {
+			h[name] = nil
+		}
+	}
+	if len(trailers) > 0 {
+		h["Trailer"] = trailers
+	}
+	a.closeIfUnread()
+	a.w.WriteHeader(response.StatusCode)
+}
+
+// stream copies a response body as it arrives.
+func (a *attempt) stream(response *http.Response, buf []byte) error {
+	control := http.NewResponseController(a.w)
+	if response.ContentLength < 0 {
+		defer a.stopAfterDrain(func() { _ = control.SetWriteDeadline(time.Now()) })()
+		_ = control.Flush()
+	}
+	a.admit() // a full-duplex handler may respond before it reads
+	for {
+		n, err := response.Body.Read(buf)
+		if n > 0 {
+			if _, err := a.w.Write(buf[:n]); err != nil {
+				return err
+			}
+		}
+		if err == io.EOF {
+			return nil
+		} else if err != nil {
+			return err
+		}
+		_ = control.Flush() // the next Write reports a failure
+	}
+}
+
+// stopAfterDrain cancels the attempt and calls interrupt once this replica has been
+// drained: an endless stream would block the server's Shutdown.
+func (a *attempt) stopAfterDrain(interrupt func()) (release func()) {
+	finished := make(chan struct{})
+	stop := context.AfterFunc(a.proxy.Drained, func() {
+		defer close(finished)
+		a.cancel()
+		interrupt()
+	})
+	return func() {
+		if !stop() {
+			<-finished
+		}
+	}
+}
+
+// abort ends a partly sent response so that the client sees an error. The deadline
+// does that even if middleware recovers from the panic.
+func abort(w http.ResponseWriter) {
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Unix(1, 0))
+	panic(http.ErrAbortHandler)
+}
+
+// tunnel connects the client to a peer that has switched protocols.
+func (a *attempt) tunnel(response *http.Response) (link.Outcome, error) {
+	owner, ok := response.Body.(io.ReadWriteCloser)
+	if !ok || upgradeOf(a.r.Header) == "" {
+		return link.Done, &StatusError{http.StatusBadGateway, "cannot forward the protocol switch: the request and the response need Connection and Upgrade headers"}
+	}
+	client, buffered, err := http.NewResponseController(a.w).Hijack()
+	if err != nil {
+		return link.Done, &StatusError{http.StatusBadGateway, "cannot forward the protocol switch: " + err.Error()}
+	}
+	defer client.Close()
+	defer a.stopAfterDrain(func() {})()
+	defer context.AfterFunc(a.ctx, func() { _, _ = client.Close(), owner.Close() })()
+	fmt.Fprintf(buffered, "HTTP/1.1 %s\r\n", response.Status)
+	_ = response.Header.Write(buffered)
+	_, _ = buffered.WriteString("\r\n")
+	if buffered.Flush() != nil { // also reports the errors of the writes above
+		return link.Done, nil
+	}
+	early, _ := buffered.Peek(buffered.Reader.Buffered())
+	results := make(chan error, 2)
+	go func() { results <- pump(owner, io.MultiReader(bytes.NewReader(early), client)) }()
+	go func() { results <- pump(client, owner) }()
+	if <-results == nil { // half-closed: the other direction continues
+		<-results
+	}
+	return link.Done, nil
+}
+
+func pump(to io.Writer, from io.Reader) error {
+	if _, err := io.Copy(to, from); err != nil {
+		return err
+	}
+	return link.CloseWrite(to)
+}

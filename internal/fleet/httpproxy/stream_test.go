@@ -1,0 +1,132 @@
+package httpproxy_test
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"time"
+
+	"example.com/tenure"
+	"example.com/tenure/internal/fleet/httpproxy"
+)
+
+type gate struct{ err error }
+
+func (g *gate) AssertHeld() error { return g.err }
+
+// A lease that lapses and resumes must not leave a complete-looking response with a hole.
+func TestStreamWithAHole(t *testing.T) {
+	var lease gate
+	sent := httptest.NewRecorder()
+	x := new(httpproxy.Proxy).Receive(sent, httptest.NewRequest("GET", "/", nil), ann)
+	defer x.Close()
+	err := x.Serve(t.Context(), &lease, func(w http.ResponseWriter, _ *http.Request) error {
+		io.WriteString(w, "row-1 ")
+		w.(http.Flusher).Flush()
+		lease.err = tenure.ErrFenced
+		io.WriteString(w, "row-2 ")
+		lease.err = nil
+		io.WriteString(w, "row-3")
+		return nil
+	})
+	if !errors.Is(err, tenure.ErrFenced) || sent.Body.String() != "row-1 " {
+		t.Errorf("sent %q with error %v, want only the first row and ErrFenced", sent.Body, err)
+	}
+}
+
+func TestFullDuplex(t *testing.T) {
+	s := newService(t)
+	s.routes = scenario{serve: func(w http.ResponseWriter, r *http.Request) error {
+		control := http.NewResponseController(w)
+		control.EnableFullDuplex()
+		control.Flush()
+		lines := bufio.NewScanner(r.Body)
+		for lines.Scan() {
+			io.WriteString(w, lines.Text()+"!\n")
+			control.Flush()
+		}
+		return lines.Err()
+	}}.handler
+	_, entry := s.start()
+	body, say := io.Pipe()
+	response := must(s.client.Post(entry.url(), "text/plain", body))
+	defer response.Body.Close()
+	replies := bufio.NewReader(response.Body)
+	for _, word := range []string{"one", "two"} {
+		io.WriteString(say, word+"\n")
+		s.want(must(replies.ReadString('\n')), word+"!")
+	}
+	say.Close()
+	if _, err := replies.ReadByte(); err != io.EOF {
+		t.Errorf("the response ended with %v", err)
+	}
+}
+
+// The owner rejects an upload part of the way through, and closes the connection.
+func TestUploadRejectedEarly(t *testing.T) {
+	s := newService(t)
+	s.routes = scenario{serve: func(w http.ResponseWriter, r *http.Request) error {
+		io.CopyN(io.Discard, r.Body, 100_000)
+		http.Error(w, "over quota", http.StatusInsufficientStorage)
+		return nil
+	}}.handler
+	_, entry := s.start()
+	body := strings.Repeat("x", 20e6)
+	for range 10 {
+		s.want(s.send("POST", entry.url(), body), "507 over quota")
+	}
+}
+
+// Bytes sent with the request, and a half-close, cross an upgraded connection.
+func TestUpgrade(t *testing.T) {
+	s := newService(t)
+	s.routes = scenario{serve: func(w http.ResponseWriter, _ *http.Request) error {
+		conn, buffered, err := http.NewResponseController(w).Hijack()
+		if err != nil {
+			return err
+		}
+		defer conn.Close()
+		io.WriteString(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: echo\r\n\r\n")
+		said, err := io.ReadAll(buffered)
+		conn.Write(said)
+		return err
+	}}.handler
+	_, entry := s.start()
+	conn := must(net.Dial("tcp", entry.addr)).(*net.TCPConn)
+	defer conn.Close()
+	io.WriteString(conn, "POST / HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\nUpgrade: echo\r\n\r\nearly ")
+	in := bufio.NewReader(conn)
+	if response := must(http.ReadResponse(in, nil)); response.StatusCode != 101 || len(response.Header) != 2 {
+		t.Fatalf("got %s with %v", response.Status, response.Header)
+	}
+	io.WriteString(conn, "late")
+	conn.CloseWrite()
+	s.want(string(must(io.ReadAll(in))), "early late")
+}
+
+func TestForwardedStreamDoesNotBlockShutdown(t *testing.T) {
+	s := newService(t)
+	s.configure = impatient
+	s.routes = scenario{serve: func(w http.ResponseWriter, r *http.Request) error {
+		w.(http.Flusher).Flush()
+		<-r.Context().Done()
+		return nil
+	}}.handler
+	_, entry := s.start()
+	response := must(s.client.Get(entry.url()))
+	defer response.Body.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	defer cancel()
+	if err := errors.Join(entry.Drain(ctx), entry.server.Shutdown(ctx)); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := io.ReadAll(response.Body); err == nil {
+		t.Error("the interrupted stream ended as a complete one")
+	}
+}

@@ -1,0 +1,136 @@
+package link
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net"
+	"os"
+	"sync"
+	"time"
+)
+
+// Listen returns a listener that completes the handshake with peers and passes
+// every other connection through unchanged.
+func (l *Local) Listen(inner net.Listener) net.Listener {
+	open, cancel := context.WithCancel(context.Background())
+	return &listener{Listener: inner, local: l, open: open, cancel: cancel, conns: make(chan net.Conn), errs: make(chan error)}
+}
+
+type listener struct {
+	net.Listener
+	local  *Local
+	open   context.Context
+	cancel context.CancelFunc
+	start  sync.Once
+	conns  chan net.Conn
+	errs   chan error
+}
+
+func (l *listener) Accept() (net.Conn, error) {
+	// Starting here keeps a listener without a server from passing as reachable.
+	l.start.Do(func() { go l.run() })
+	select {
+	case conn := <-l.conns:
+		return conn, nil
+	case err := <-l.errs:
+		return nil, err
+	case <-l.open.Done():
+		return nil, net.ErrClosed
+	}
+}
+
+func (l *listener) Close() error {
+	l.cancel()
+	return l.Listener.Close()
+}
+
+func (l *listener) run() {
+	for {
+		conn, err := l.Listener.Accept()
+		if err == nil {
+			go l.deliver(conn)
+			continue
+		}
+		select {
+		case l.errs <- err: // the server decides whether to retry, and when
+		case <-l.open.Done():
+			return
+		}
+	}
+}
+
+func (l *listener) deliver(raw net.Conn) {
+	stop := context.AfterFunc(l.open, func() { _ = raw.Close() })
+	conn, err := l.classify(raw)
+	stop()
+	if err != nil {
+		_ = raw.Close() // the dialer reports a failed handshake
+		return
+	}
+	select {
+	case l.conns <- conn:
+	case <-l.open.Done():
+		_ = conn.Close()
+	}
+}
+
+// classify tells peers from clients by their first bytes. A silent connection is
+// a client's, and the server's own timeouts apply to it.
+func (l *listener) classify(conn net.Conn) (net.Conn, error) {
+	if err := conn.SetReadDeadline(time.Now().Add(HandshakeTimeout)); err != nil {
+		return nil, err
+	}
+	first, err := readWhileMatching(conn, hello)
+	if first == hello {
+		return l.local.admit(conn)
+	}
+	if err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
+		return nil, err
+	}
+	return &clientConn{Conn: conn, unread: first}, conn.SetReadDeadline(time.Time{})
+}
+
+// A clientConn returns the bytes that classify consumed, then the rest.
+type clientConn struct {
+	net.Conn
+	unread string
+}
+
+func (c *clientConn) Read(p []byte) (int, error) {
+	if c.unread == "" {
+		return c.Conn.Read(p)
+	}
+	n := copy(p, c.unread)
+	c.unread = c.unread[n:]
+	return n, nil
+}
+
+// ReadFrom keeps sendfile available to net/http.
+func (c *clientConn) ReadFrom(r io.Reader) (int64, error) { return io.Copy(c.Conn, r) }
+
+func (c *clientConn) CloseWrite() error { return CloseWrite(c.Conn) }
+
+// A peerConn is registered in Local.accepted while it is open.
+type peerConn struct {
+	net.Conn
+	local *Local
+	addr  net.TCPAddr
+}
+
+func (c *peerConn) LocalAddr() net.Addr { return &c.addr }
+
+func (c *peerConn) CloseWrite() error { return CloseWrite(c.Conn) }
+
+func (c *peerConn) Close() error {
+	c.local.accepted.Delete(&c.addr)
+	return c.Conn.Close()
+}
+
+// CloseWrite closes the sending half of a connection that supports it.
+func CloseWrite(conn io.Writer) error {
+	if half, ok := conn.(interface{ CloseWrite() error }); ok {
+		return half.CloseWrite()
+	}
+	return errors.ErrUnsupported
+}
