@@ -329,6 +329,24 @@ func TestDeadLeaderIsReplacedAtOnce(t *testing.T) {
 	}
 }
 
+// The first voter in turn lacks an entry and loses its election. The next one wins
+// the following term without waiting for the election timeout.
+func TestLaggingFirstCandidate(t *testing.T) {
+	onSite(t, "leader exits", func(s *site) {
+		s.bootstrap("n1", "n2", "n3")
+		term := s.nodes["n1"].Status().Term
+		heal := s.net.Slow("n1", "n2", time.Minute, 0)
+		s.grants("n1")
+		heal()
+		s.net.Reset("n1", "n2")
+		s.hosts["n1"].Die()
+		time.Sleep(patience / 2)
+		if got := s.nodes["n3"].Status(); got.Role != tenure.RoleLeader || got.Term != term+2 {
+			s.Errorf("n3 is %s in term %d, want leader in term %d", got.Role, got.Term, term+2)
+		}
+	})
+}
+
 var steady = flag.Duration("steady", time.Minute, "for how long a living leader is disturbed by each fault")
 
 // No fault of the network, no proxy and no slow host makes the followers replace a
@@ -368,6 +386,9 @@ func TestLivingLeaderStays(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s := newSimulated(t, c.proxied)
 				defer s.close()
+				// Startup appends entries. A fault that leaves the followers' logs unequal
+				// can take a second term: see TestLaggingFirstCandidate.
+				time.Sleep(10 * patience)
 				_, term := s.leads()
 				for start := time.Now(); time.Since(start) < *steady; {
 					leader, before := s.leads()
