@@ -91,6 +91,36 @@ func TestMajorityElectsAfterInterruptedRemoval(t *testing.T) {
 	})
 }
 
+// Only n1 stores the promotion of n4. The next leader reaches only n4, and fails.
+func TestMajorityElectsAfterInterruptedPromotion(t *testing.T) {
+	onSite(t, "next leader fails too", func(s *site) {
+		heal, elected := make(chan func(), 1), make(chan string, 1)
+		var armed atomic.Bool
+		s.interrupt(4, func(string) {
+			heal <- s.cut("n1", "n2", "n3", "n4")
+			armed.Store(true)
+		})
+		interrupt := s.change
+		s.change = func(host string, cfg *node.Config) {
+			interrupt(host, cfg)
+			cfg.Storage = tappedStorage{cfg.Storage, func(entry *raft.Log) {
+				if entry.Type == raft.LogNoop && host != "n4" && armed.Swap(false) {
+					s.cut("n2", "n3")
+					elected <- host
+				}
+			}}
+		}
+		s.bootstrap("n1", "n2", "n3")
+		s.start("n4")
+		next := <-elected
+		time.Sleep(200 * time.Millisecond)
+		s.kill("n1", next)
+		(<-heal)()
+		s.start("n1")
+		s.grants("n1")
+	})
+}
+
 func TestRemovedNodeStopsWithoutAnElection(t *testing.T) {
 	onSite(t, "removed while down", func(s *site) {
 		s.bootstrap("n1", "n2", "n3")

@@ -186,6 +186,17 @@ func (n *Node) anyVoter() raft.ServerID {
 	return ""
 }
 
+// withholds reports whether a server is a nonvoter and this leader has not
+// committed an entry yet. Until then a former leader may still hold an interrupted
+// promotion of that server, and need its vote. With a newer log the server would
+// refuse that vote, although it cannot start an election itself.
+func (n *Node) withholds(server raft.ServerID) bool {
+	if s := n.sequencer.Load(); s != nil && s.Established() {
+		return false
+	}
+	return slices.ContainsFunc(n.latest().Servers, func(s raft.Server) bool { return s.ID == server && s.Suffrage != raft.Voter })
+}
+
 func (n *Node) voters() (count int) {
 	_, count = find(n.latest(), "")
 	return count

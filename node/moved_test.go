@@ -113,6 +113,22 @@ func TestStaleCopyNeverTakesPart(t *testing.T) {
 		s.start("n1-new")
 		s.grants("n3")
 	})
+	onSite(t, "move made by an older release", func(s *site) {
+		s.bootstrap("n1", "n2", "n3")
+		s.move("n1")
+		members := []string{"n1-new", "n2", "n3"}
+		s.kill(members...)
+		for _, host := range members {
+			s.must(node.EraseMoves(s.dirs[host]))
+		}
+		s.start(members...)
+		s.ready(members...)
+		s.start("n1")
+		if err := s.stopped("n1"); !strings.Contains(err.Error(), "copy of this node") {
+			s.Errorf("the copy stopped with %v", err)
+		}
+		s.grants("n1-new")
+	})
 	onSite(t, "emptied copy replaces a lost node", func(s *site) {
 		s.bootstrap("n1", "n2", "n3")
 		s.move("n1")

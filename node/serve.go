@@ -114,6 +114,7 @@ func (n *Node) openTransport() *port.Transport {
 		Find:      n.membership.find,
 		Cleared:   n.membership.cleared,
 		CheckPeer: n.membership.checkStream,
+		Withhold:  n.withholds,
 		AnyVoter:  n.anyVoter,
 		Needs: func(server raft.ServerID, term uint64) bool {
 			r := n.raft.Load()

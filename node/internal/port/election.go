@@ -31,7 +31,7 @@ func (t *Transport) prepareVote(command any) {
 	}
 }
 
-var errUncommittedRemoval = errors.New("not sent: the removal of this server is not committed yet")
+var errWithheld = errors.New("not sent: the voters must commit these entries first")
 
 // hasUncommittedRemoval reports whether req would send a server its own removal
 // before that is committed. If the leader then failed, the server could have the

@@ -32,6 +32,9 @@ type TransportConfig struct {
 	// CheckPeer, if not nil, returns why a stream from or to a peer is refused.
 	// It may block.
 	CheckPeer func(peer wire.Hello) error
+	// Withhold, if not nil, reports whether a server must not receive entries
+	// yet. It must not block.
+	Withhold func(server raft.ServerID) bool
 	// AnyVoter, if not nil, returns a voter of this node's newest configuration,
 	// or "" if it has none. It must not block.
 	AnyVoter func() raft.ServerID
@@ -196,8 +199,8 @@ func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, r
 	if isHeartbeat(req) {
 		return t.NetworkTransport.AppendEntries(id, target, req, resp)
 	}
-	if hasUncommittedRemoval(req, id) {
-		return errUncommittedRemoval
+	if hasUncommittedRemoval(req, id) || t.config.Withhold != nil && t.config.Withhold(id) {
+		return errWithheld
 	}
 	sent, tries := *req, 0
 	err := t.reach(id, req.Term, func() error {

@@ -1,0 +1,15 @@
+package node
+
+import (
+	"errors"
+)
+
+// EraseMoves makes a stopped node's directory look as if an older release, which
+// records no moves, had written it.
+func EraseMoves(dir string) error {
+	stores, err := openStopped(DiskStorage(dir))
+	if err != nil {
+		return err
+	}
+	return errors.Join(stores.Stable.Set(movesKey, []byte("{}")), stores.Close())
+}
