@@ -56,6 +56,7 @@ func TestTwinOfAFirstMember(t *testing.T) {
 
 // unstarted is a cluster of which no node was started yet.
 func unstarted(t *testing.T, size int) *cluster {
+	needsRealTime(t)
 	c := &cluster{t: t, dirs: map[string]string{}, nodes: map[string]*node.Node{}}
 	for i := range size {
 		id := fmt.Sprint("n", i+1)

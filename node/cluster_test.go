@@ -60,6 +60,9 @@ func newVirtualCluster(t *testing.T, size int, change func(*node.Config)) *clust
 
 func newClusterOn(t *testing.T, network *virtual.Net, size int, change func(*node.Config)) *cluster {
 	t.Helper()
+	if network == nil {
+		needsRealTime(t)
+	}
 	c := &cluster{t: t, net: network, dirs: make(map[string]string), nodes: make(map[string]*node.Node), change: change}
 	for i := range size {
 		id := fmt.Sprint("n", i+1)
@@ -75,6 +78,13 @@ func newClusterOn(t *testing.T, network *virtual.Net, size int, change func(*nod
 	}
 	c.ready()
 	return c
+}
+
+func needsRealTime(t *testing.T) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("a bootstrap in real time takes seconds")
+	}
 }
 
 // newGrowing is a cluster of one node that others can join: that node was bootstrapped

@@ -68,7 +68,7 @@ func otherState(t *testing.T, n *Node) io.ReadCloser {
 	index, _ := n.machine.Checksum()
 	id, largest := n.machine.Cluster()
 	entry, err := fsm.AppendEntry(nil, []fsm.Command{
-		{Kind: fsm.Cluster, Settings: fsm.Settings{ClusterID: id, LargestTTL: largest}},
+		{Kind: fsm.Cluster, Settings: fsm.Settings{ClusterID: id, LargestTTL: largest, Version: n.machine.Version()}},
 		{Kind: fsm.Acquire, Key: "k", Owner: "nobody", RequestID: "1", TTL: time.Minute},
 	})
 	if err != nil {

@@ -248,6 +248,9 @@ func TestLargeBatches(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer client.Close()
+	if err := c.leader().Configure(ctx, tenure.ClusterChange{StoresKnown: true}); err != nil { // so that a forget drops the record
+		t.Fatal(err)
+	}
 	const keys = 20000
 	ask := tenure.AcquireRequest{Owner: "o"}
 	for i := range keys {
