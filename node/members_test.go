@@ -73,7 +73,7 @@ func TestMembersAreNotConfirmedByAnotherLeadership(t *testing.T) {
 func moves(t *testing.T) {
 	t.Helper()
 	if underRace {
-		t.Skip("Raft itself has a data race here, a harmless one: docs/raft.md")
+		t.Skip("Raft itself has a data race here, a harmless one: docs/design/raft.md")
 	}
 }
 

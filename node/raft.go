@@ -13,7 +13,7 @@ import (
 	"example.com/tenure/node/internal/storage"
 )
 
-// raftConfig returns the settings of hashicorp/raft; docs/raft.md says why each
+// raftConfig returns the settings of hashicorp/raft; docs/design/raft.md says why each
 // is what it is.
 func (n *Node) raftConfig() *raft.Config {
 	c := raft.DefaultConfig()

@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"net"
 	"net/http"
@@ -12,6 +13,7 @@ import (
 	"example.com/tenure"
 	"example.com/tenure/fsm"
 	"example.com/tenure/internal/access"
+	"example.com/tenure/internal/httpapi"
 	"example.com/tenure/internal/route"
 	"example.com/tenure/internal/wire"
 	"example.com/tenure/node/internal/port"
@@ -44,15 +46,16 @@ const (
 // until the node takes part in Raft.
 func (n *Node) listen() error {
 	p, err := port.Open(port.Config{
-		Network:   n.cfg.Network,
-		Listen:    n.cfg.Listen,
-		Advertise: n.cfg.Advertise,
-		Self:      n.hello,
-		Greeted:   n.membership.greeted,
-		Ready:     n.participates,
-		Serve:     n.serveConn,
-		Refused:   n.turnedAway,
-		Logger:    n.raftLog("port"),
+		Network:     n.cfg.Network,
+		Listen:      n.cfg.Listen,
+		Advertise:   n.cfg.Advertise,
+		Self:        n.hello,
+		Greeted:     n.membership.greeted,
+		Ready:       n.participates,
+		Serve:       n.serveConn,
+		Refused:     n.turnedAway,
+		HTTPRefusal: func(err error) ([]byte, error) { return json.Marshal(httpapi.RefusalOf(err)) },
+		Logger:      n.raftLog("port"),
 	})
 	if err != nil {
 		return err

@@ -17,7 +17,6 @@ import (
 
 	"example.com/tenure"
 	"example.com/tenure/auth"
-	"example.com/tenure/internal/httpapi"
 	"example.com/tenure/internal/wire"
 )
 
@@ -45,6 +44,9 @@ type Config struct {
 	Serve func(conn net.Conn, peer wire.Hello)
 	// Refused is called for each connection that was refused. It must not block.
 	Refused func(*wire.Refused)
+	// HTTPRefusal returns the JSON body for an HTTP client that gets no connection
+	// slot. The default is the error's text.
+	HTTPRefusal func(err error) ([]byte, error)
 	// Logger is told of refused peers; nil is nowhere.
 	Logger hclog.Logger
 
@@ -67,6 +69,9 @@ type Config struct {
 func (c Config) withDefaults() Config {
 	if c.Refused == nil {
 		c.Refused = func(*wire.Refused) {}
+	}
+	if c.HTTPRefusal == nil {
+		c.HTTPRefusal = func(err error) ([]byte, error) { return json.Marshal(err.Error()) }
 	}
 	if c.Ready == nil {
 		c.Ready = func() bool { return true }
@@ -236,8 +241,7 @@ func (p *Port) giveHTTP(c *conn) {
 func (p *Port) turnAway(c *conn) {
 	defer c.Close()
 	p.greetings.yield(c)
-	refusal := httpapi.RefusalOf(&tenure.UnavailableError{Reason: fmt.Sprintf("requests are under way on all %d HTTP connections that this node may have: try another node, or later", p.config.MaxHTTP)})
-	body, err := json.Marshal(refusal)
+	body, err := p.config.HTTPRefusal(&tenure.UnavailableError{Reason: fmt.Sprintf("requests are under way on all %d HTTP connections that this node may have: try another node, or later", p.config.MaxHTTP)})
 	if err != nil {
 		return
 	}
