@@ -48,8 +48,13 @@ func (r Remote) refusal(err error) error {
 // Fail gives every command of a batch the same error.
 func (b Batch) Fail(err error) []tenure.Result {
 	results := make([]tenure.Result, len(b.Commands))
+	unavailable, ok := Unavailable(err).(*tenure.UnavailableError)
 	for i := range results {
-		results[i].Err = UnavailableFor(b.Commands[i].Key, err)
+		if results[i].Err = err; ok {
+			of := *unavailable
+			of.Key = b.Commands[i].Key
+			results[i].Err = &of
+		}
 	}
 	return results
 }

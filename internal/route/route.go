@@ -85,7 +85,9 @@ func (r *Router) route(ctx context.Context, b Batch) []tenure.Result {
 	}
 	c := r.begin(b)
 	for attempt := 0; len(c.open) > 0; attempt++ {
-		c.try(ctx)
+		if attempt == 0 || c.probe(ctx) {
+			c.try(ctx, len(c.open))
+		}
 		if len(c.open) == 0 {
 			break
 		}
@@ -100,7 +102,7 @@ func (r *Router) route(ctx context.Context, b Batch) []tenure.Result {
 func (r *Router) Once(ctx context.Context, b Batch) []tenure.Result {
 	c := r.begin(b)
 	if len(c.open) > 0 {
-		c.try(ctx)
+		c.try(ctx, len(c.open))
 	}
 	c.giveUp(ctx.Err())
 	return c.results
@@ -108,7 +110,7 @@ func (r *Router) Once(ctx context.Context, b Batch) []tenure.Result {
 
 func (r *Router) begin(b Batch) *routing {
 	n := len(b.Commands)
-	c := &routing{Router: r, batch: b, results: make([]tenure.Result, n), maybe: make([]bool, n), since: r.Clock.Now()}
+	c := &routing{Router: r, batch: b, results: make([]tenure.Result, n), open: make([]int, 0, n), maybe: make([]bool, n), since: r.Clock.Now()}
 	c.checkAll()
 	return c
 }
@@ -139,8 +141,23 @@ func (c *routing) checkAll() {
 	}
 }
 
-// try makes one attempt for all that is open.
-func (c *routing) try(ctx context.Context) {
+// probeAbove is the largest number of renewals that is retried without a probe.
+const probeAbove = 32
+
+// probe reports whether to retry the open commands. For many renewals it first sends
+// one of them. Renewals pile up while there is no leader, and resending them all after
+// every backoff would take the CPU that the election needs.
+func (c *routing) probe(ctx context.Context) bool {
+	open := len(c.open)
+	if open <= probeAbove || c.batch.Commands[c.open[0]].Kind != fsm.Renew {
+		return true
+	}
+	c.try(ctx, 1)
+	return len(c.open) < open
+}
+
+// try makes one attempt for the first count open commands.
+func (c *routing) try(ctx context.Context, count int) {
 	to, err := c.Endpoint(ctx)
 	if err != nil {
 		if ctx.Err() == nil || c.last == nil { // else it was the call's end, which says nothing
@@ -148,13 +165,13 @@ func (c *routing) try(ctx context.Context) {
 		}
 		return
 	}
-	attempt := c.batch.pick(c.open)
+	attempt := c.batch.pick(c.open[:count])
 	if attempt.Waits != nil {
 		attempt.Waits = c.waitsLeft(attempt.Waits)
 	}
 	results := attempt.sendTo(ctx, to)
 	still := c.open[:0]
-	for n, i := range c.open {
+	for n, i := range c.open[:count] {
 		if c.batch.unit(i) > i+1 { // its release is the next that is open
 			agree(c.batch.Commands[i].Key, &results[n], &results[n+1])
 		}
@@ -162,7 +179,7 @@ func (c *routing) try(ctx context.Context) {
 			still = append(still, i)
 		}
 	}
-	c.open = still
+	c.open = append(still, c.open[count:]...)
 }
 
 // waitsLeft takes the time that this call has spent already off the waits.
@@ -178,6 +195,10 @@ func (c *routing) waitsLeft(waits []time.Duration) []time.Duration {
 // settle takes the result of command i, unless another attempt has to be made
 // for it, and reports whether it did.
 func (c *routing) settle(i int, result tenure.Result) bool {
+	if result.Err == nil { // before the allocation that errors.As causes
+		c.results[i] = result
+		return true
+	}
 	var unavailable *tenure.UnavailableError
 	switch {
 	case errors.As(result.Err, &unavailable):
@@ -186,7 +207,7 @@ func (c *routing) settle(i int, result tenure.Result) bool {
 		if !unavailable.MaybeApplied || !c.batch.releases(i) {
 			return false
 		}
-	case c.maybe[i] && result.Err != nil:
+	case c.maybe[i]:
 		sent := &c.batch.Commands[i]
 		result.Err = outcome.AfterUnknown(sent.Kind.String(), sent.Key, sent.Epoch, result.Err)
 	}

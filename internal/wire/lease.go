@@ -134,6 +134,9 @@ func (c *cursor) waits(n int) ([]time.Duration, error) {
 // AppendLeaseAnswer appends the answer of OpLease: a result for each of the
 // request's commands. What a result repeats of its command is not sent.
 func AppendLeaseAnswer(dst []byte, commands []fsm.Command, results []tenure.Result) []byte {
+	if err := commonFailure(results); err != nil {
+		return AppendFailure(dst, err)
+	}
 	start := len(dst)
 	dst = append(dst, answerDone)
 	var index uint64
@@ -146,6 +149,22 @@ func AppendLeaseAnswer(dst []byte, commands []fsm.Command, results []tenure.Resu
 		}
 	}
 	return dst
+}
+
+// commonFailure returns the error of a batch that is unavailable as a whole, as at a
+// leader change. Encoding it for each command would cost far more than granting them.
+func commonFailure(results []tenure.Result) error {
+	if len(results) < 2 {
+		return nil
+	}
+	first, _ := results[0].Err.(*tenure.UnavailableError)
+	for i := range results {
+		u, ok := results[i].Err.(*tenure.UnavailableError)
+		if !ok || u.MaybeApplied != first.MaybeApplied || u.Reason != first.Reason || !errors.Is(u.Err, first.Err) {
+			return nil
+		}
+	}
+	return &tenure.UnavailableError{MaybeApplied: first.MaybeApplied, Reason: first.Reason, Err: first.Err}
 }
 
 // DecodeLeaseAnswer reads the answer to a request with these commands. The
