@@ -68,7 +68,11 @@ func (d disk) checkNoFormat1() error {
 func BlockFormat1(dir string) error {
 	blocker := filepath.Join(dir, blockerName)
 	notice := filepath.Join(blocker, "DO-NOT-REMOVE")
-	if _, err := os.Lstat(notice); err != nil {
+	_, err := os.Lstat(notice)
+	if errors.Is(err, fs.ErrPermission) {
+		return nil // another user created it, such as root during an offline backup
+	}
+	if err != nil {
 		_ = os.Remove(blocker) // a file, if that release was killed during its first start
 		if err := os.MkdirAll(blocker, 0o700); err != nil {
 			return err
