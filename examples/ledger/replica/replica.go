@@ -83,7 +83,7 @@ func Open(ctx context.Context, cfg Config) (*Replica, error) {
 	mux.HandleFunc("DELETE /tenants/{tenant}/entries", r.delete)
 	mux.HandleFunc("GET /status", func(w http.ResponseWriter, _ *http.Request) { answer(w, http.StatusOK, f.Status()) })
 	r.server = &http.Server{Handler: mux, ReadHeaderTimeout: 10 * time.Second}
-	go func() { r.served <- r.server.Serve(listener) }()
+	go func() { r.served <- r.server.Serve(f.Listener(listener)) }()
 	return r, nil
 }
 
