@@ -258,6 +258,8 @@ func TestBinariesFirstRelease(t *testing.T) {
 	p.stop(0, os.Kill)
 	p.start(0, current)
 	p.awaitLog(0, "68f3dd0")
+	succeeds(t, first, "transfer", "n2", "--addr", p.addrs[1])
+	p.awaitLog(1, "stop all nodes")
 	refuses(t, "rebuild Go clients", first, "run", "job", "--addr", p.addrs[0], "--", "true")
 	for i := range p.addrs {
 		p.stop(i, os.Kill)
