@@ -8,6 +8,8 @@ import (
 	"iter"
 	"os"
 	"runtime"
+
+	"example.com/tenure/internal/osfile"
 )
 
 // A disk is the file system under [Dir]. Tests replace it to simulate power loss.
@@ -75,10 +77,4 @@ func (osDisk) list(path string) iter.Seq2[string, error] {
 func (osDisk) rename(from, to string) error { return os.Rename(from, to) }
 func (osDisk) removeAll(path string) error  { return os.RemoveAll(path) }
 
-func (osDisk) syncDir(path string) error {
-	f, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return cmp.Or(f.Sync(), f.Close())
-}
+func (osDisk) syncDir(path string) error { return osfile.SyncDir(path) }

@@ -1,0 +1,163 @@
+// Package s3store is a durable.Backend on Amazon S3 and compatible servers. It is a
+// separate module, so that only its users depend on the AWS SDK.
+package s3store
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"iter"
+	"net/http"
+	"strings"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/aws/smithy-go"
+	smithyhttp "github.com/aws/smithy-go/transport/http"
+	"golang.org/x/sync/errgroup"
+
+	"example.com/tenure/durable"
+)
+
+const (
+	headName          = "head"
+	concurrentDeletes = 8
+)
+
+var errNoETag = errors.New("s3store: the response has no ETag, which conditional writes need")
+
+// New returns a backend that stores objects as PREFIX/ID/NAME in an existing bucket.
+// The prefix may be empty.
+//
+// The server must enforce If-Match and If-None-Match on PutObject and be strongly
+// consistent: call [durable.Probe] at startup. The client needs s3:GetObject,
+// s3:PutObject, s3:DeleteObject and s3:ListBucket. Its automatic retries are safe.
+func New(client *s3.Client, bucket, prefix string) durable.Backend {
+	if prefix = strings.Trim(prefix, "/"); prefix != "" {
+		prefix += "/"
+	}
+	return &backend{client, bucket, prefix}
+}
+
+type backend struct {
+	client         *s3.Client
+	bucket, prefix string
+}
+
+func (b *backend) key(id, name string) *string { return aws.String(b.prefix + id + "/" + name) }
+
+func (b *backend) Head(ctx context.Context, id string) ([]byte, string, error) {
+	data, etag, err := b.get(ctx, id, headName)
+	if err == nil && etag == "" {
+		err = errNoETag
+	}
+	return data, etag, err
+}
+
+func (b *backend) Swap(ctx context.Context, id, old string, data []byte) (string, error) {
+	input := &s3.PutObjectInput{Bucket: &b.bucket, Key: b.key(id, headName), Body: bytes.NewReader(data)}
+	if old == "" {
+		input.IfNoneMatch = aws.String("*")
+	} else {
+		input.IfMatch = &old
+	}
+	output, err := b.client.PutObject(ctx, input)
+	switch {
+	case isConflict(err):
+		return "", fmt.Errorf("%w: %w", durable.ErrConflict, err)
+	case err != nil:
+		return "", err
+	case aws.ToString(output.ETag) == "":
+		return "", errNoETag
+	}
+	return *output.ETag, nil
+}
+
+func (b *backend) Put(ctx context.Context, id, name string, data []byte) error {
+	_, err := b.client.PutObject(ctx, &s3.PutObjectInput{Bucket: &b.bucket, Key: b.key(id, name), Body: bytes.NewReader(data)})
+	return err
+}
+
+func (b *backend) Get(ctx context.Context, id, name string) ([]byte, error) {
+	data, _, err := b.get(ctx, id, name)
+	return data, err
+}
+
+func (b *backend) get(ctx context.Context, id, name string) (data []byte, etag string, err error) {
+	output, err := b.client.GetObject(ctx, &s3.GetObjectInput{Bucket: &b.bucket, Key: b.key(id, name)})
+	if isNoSuchKey(err) {
+		return nil, "", durable.ErrAbsent
+	}
+	if err != nil {
+		return nil, "", err
+	}
+	defer output.Body.Close()
+	data, err = io.ReadAll(io.LimitReader(output.Body, durable.MaxObjectBytes+1)) // a longer object fails its checksum
+	return data, aws.ToString(output.ETag), err
+}
+
+// Delete avoids DeleteObjects, whose mandatory checksum not every server accepts.
+func (b *backend) Delete(ctx context.Context, id string, names []string) error {
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(concurrentDeletes)
+	for _, name := range names {
+		group.Go(func() error {
+			_, err := b.client.DeleteObject(ctx, &s3.DeleteObjectInput{Bucket: &b.bucket, Key: b.key(id, name)})
+			if isNoSuchKey(err) {
+				return nil
+			}
+			return err
+		})
+	}
+	return group.Wait()
+}
+
+func (b *backend) List(ctx context.Context, id string) iter.Seq2[string, error] {
+	return b.children(ctx, *b.key(id, ""))
+}
+
+func (b *backend) IDs(ctx context.Context) iter.Seq2[string, error] { return b.children(ctx, b.prefix) }
+
+// children yields the names directly under a prefix, except the head.
+func (b *backend) children(ctx context.Context, prefix string) iter.Seq2[string, error] {
+	return func(yield func(string, error) bool) {
+		emit := func(key *string) bool {
+			name := strings.TrimSuffix(strings.TrimPrefix(aws.ToString(key), prefix), "/")
+			return name == "" || name == headName || yield(name, nil)
+		}
+		input := &s3.ListObjectsV2Input{Bucket: &b.bucket, Prefix: &prefix, Delimiter: aws.String("/")}
+		for pages := s3.NewListObjectsV2Paginator(b.client, input); pages.HasMorePages(); {
+			page, err := pages.NextPage(ctx)
+			if err != nil {
+				yield("", err)
+				return
+			}
+			for _, object := range page.Contents {
+				if !emit(object.Key) {
+					return
+				}
+			}
+			for _, common := range page.CommonPrefixes {
+				if !emit(common.Prefix) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// isNoSuchKey checks the error code, because a missing bucket or a proxy also gives 404.
+func isNoSuchKey(err error) bool {
+	var api smithy.APIError
+	return errors.As(err, &api) && api.ErrorCode() == "NoSuchKey"
+}
+
+// isConflict matches a failed condition (412) and a concurrent write (409). Package
+// durable rereads the head after either.
+func isConflict(err error) bool {
+	var response *smithyhttp.ResponseError
+	return errors.As(err, &response) &&
+		(response.HTTPStatusCode() == http.StatusPreconditionFailed || response.HTTPStatusCode() == http.StatusConflict)
+}
