@@ -1,0 +1,89 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"log"
+	"maps"
+	"net"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	jepsenlite "example.com/tenure/jepsen-lite"
+	"example.com/tenure/node"
+)
+
+const (
+	envRoutes = "NOTES_TEST_ROUTES" // makes the test binary a replica; PUBLIC=RELAY ...
+	envStore  = "NOTES_TEST_STORE"  // an empty --store for another backend
+)
+
+func TestMain(m *testing.M) {
+	if routes := os.Getenv(envRoutes); routes != "" {
+		log.Fatal(run(context.Background(), os.Args[1:], relayed{node.TCP(), strings.Fields(routes)}))
+	}
+	os.Exit(m.Run())
+}
+
+// relayed dials other replicas through the relays where jepsen-lite injects faults.
+type relayed struct {
+	node.Network
+	routes []string
+}
+
+func (r relayed) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	for _, route := range r.routes {
+		if relay, ok := strings.CutPrefix(route, addr+"="); ok {
+			return r.Network.Dial(ctx, relay)
+		}
+	}
+	return r.Network.Dial(ctx, addr)
+}
+
+// No acknowledged note is lost under kills, pauses and partitions. The short idle time
+// makes tenants close and reopen throughout. JEPSENLITE_DURATION=5m runs longer.
+func TestChaos(t *testing.T) {
+	if testing.Short() {
+		t.Skip("runs three processes for about 25 s")
+	}
+	jepsenlite.Run(t, jepsenlite.Config{
+		Fleet: &notesFleet{jepsenlite.Processes{Command: command}},
+		Ports: 2, TTL: 2 * time.Second, Duration: 20 * time.Second, Rate: 50,
+		UnknownSkips: true, // a busy machine may not reach the plan's coverage
+	})
+}
+
+func command(r jepsenlite.Replica) *exec.Cmd {
+	cmd := exec.Command(os.Args[0], "--id", r.Name, "--http", r.Listen[1], "--data", r.Dir,
+		"--store", cmp.Or(os.Getenv(envStore), r.Shared), "--ttl", "2s", "--idle", "250ms")
+	var routes []string
+	for _, p := range r.Peers {
+		cmd.Args = append(cmd.Args, "--peers", p.Name+"="+p.Listen[0])
+		routes = append(routes, p.Listen[0]+"="+p.Dial[0], p.Listen[1]+"="+p.Dial[1])
+	}
+	cmd.Env = append(os.Environ(), envRoutes+"="+strings.Join(routes, " "))
+	return cmd
+}
+
+type notesFleet struct{ jepsenlite.Processes }
+
+func (*notesFleet) Write(ctx context.Context, r jepsenlite.Replica, key string, value uint64) (jepsenlite.Ack, error) {
+	got, err := request(ctx, "PUT", fmt.Sprintf("http://%s/notes/%s/%d", r.Listen[1], key, value), "text")
+	return jepsenlite.Ack{Epoch: got.epoch}, err
+}
+
+func (*notesFleet) Read(ctx context.Context, r jepsenlite.Replica, key string) (found jepsenlite.Values, err error) {
+	got, err := request(ctx, "GET", fmt.Sprintf("http://%s/notes/%s", r.Listen[1], key), "")
+	if err != nil {
+		return found, err
+	}
+	var notes map[uint64]string
+	err = json.Unmarshal([]byte(got.body), &notes)
+	return jepsenlite.Values{Ack: jepsenlite.Ack{Epoch: got.epoch}, Values: slices.Sorted(maps.Keys(notes))}, err
+}
