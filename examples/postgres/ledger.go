@@ -46,14 +46,23 @@ func (db database) tenants(ctx context.Context) ([]fleet.Tenant, error) {
 // open seals every epoch below the lease's, and only then reads: nobody else
 // writes from then on.
 func (db database) open(ctx context.Context, tenant string, lease *holder.Lease) (*ledger, error) {
-	l := &ledger{db: db, ctx: lease.Context(), tenant: tenant, epoch: lease.Epoch()}
-	sealed, err := db.Exec(ctx, `UPDATE tenant SET epoch = $2 WHERE name = $1 AND epoch < $2`, tenant, l.epoch)
-	if err != nil {
+	if err := db.seal(ctx, tenant, lease.Epoch()); err != nil {
 		return nil, err
 	}
-	if sealed.RowsAffected() == 0 {
-		return nil, fmt.Errorf("%s: an epoch from %d on has begun already", tenant, l.epoch)
+	return db.load(ctx, tenant, lease)
+}
+
+func (db database) seal(ctx context.Context, tenant string, epoch uint64) error {
+	sealed, err := db.Exec(ctx, `UPDATE tenant SET epoch = $2 WHERE name = $1 AND epoch < $2`, tenant, epoch)
+	if err == nil && sealed.RowsAffected() == 0 {
+		err = fmt.Errorf("seal tenant %q: it is missing, or already has epoch %d or higher", tenant, epoch)
 	}
+	return err
+}
+
+// load reads the ledger of a tenant that this lease has sealed.
+func (db database) load(ctx context.Context, tenant string, lease *holder.Lease) (l *ledger, err error) {
+	l = &ledger{db: db, ctx: lease.Context(), tenant: tenant, epoch: lease.Epoch()}
 	// Entries of epoch 0 are older than any tenure: they are this one's from now on.
 	if _, err := db.Exec(ctx, `UPDATE entry SET epoch = $2 WHERE tenant = $1 AND epoch = 0`, tenant, l.epoch); err != nil {
 		return nil, err
@@ -81,7 +90,7 @@ func (l *ledger) append(id, text string) (entry, error) {
 		INSERT INTO entry (tenant, seq, epoch, id, text)
 		SELECT name, $3, epoch, $4, $5 FROM tenant WHERE name = $1 AND epoch = $2 FOR SHARE`, l.tenant, l.epoch, e.Seq, id, text)
 	if err == nil && written.RowsAffected() == 0 {
-		err = errors.New("another replica has begun to serve it")
+		err = errors.New("another replica has taken over")
 	}
 	if err != nil { // it may be there or not: the ledger has to be read again
 		return e, fmt.Errorf("%s: %w: %w", l.tenant, fleet.ErrBroken, err)

@@ -8,7 +8,9 @@ import (
 	"encoding/json"
 	"errors"
 	"flag"
+	"fmt"
 	"log"
+	"net"
 	"net/http"
 	"os/signal"
 	"strings"
@@ -25,18 +27,24 @@ import (
 func main() {
 	lastwill.Main() // if this process crashes others serve its tenants at once
 	id := flag.String("id", "r1", "name of this replica")
-	addr := flag.String("http", "127.0.0.1:8001", "HOST:PORT at which it listens, and at which the others reach it")
+	addr := flag.String("http", "127.0.0.1:8001", "HOST:PORT to listen on, as the other replicas reach it")
 	nodes := flag.String("nodes", "127.0.0.1:7400", "HOST:PORT,... of the lease cluster's nodes")
-	url := flag.String("database", "", "URL of the database; the default is what PGHOST and so on say")
+	url := flag.String("database", "", "database URL (default: from PGHOST and the other PG variables)")
+	onDemand := flag.Bool("on-demand", false, "open tenants on their first request, and enable sign-up and deletion")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
 	defer stop()
-	if err := serve(ctx, *id, *addr, *nodes, *url); err != nil {
+	if err := serve(ctx, *id, *addr, *nodes, *url, *onDemand); err != nil {
 		log.Fatal(err)
 	}
 }
 
-func serve(ctx context.Context, id, addr, nodes, url string) error {
+func serve(ctx context.Context, id, addr, nodes, url string, onDemand bool) error {
+	listener, err := net.Listen("tcp", addr) // before the fleet advertises the address
+	if err != nil {
+		return err
+	}
+	defer listener.Close()
 	pool, err := pgxpool.New(ctx, url)
 	if err != nil {
 		return err
@@ -48,20 +56,32 @@ func serve(ctx context.Context, id, addr, nodes, url string) error {
 		return err
 	}
 	defer cluster.Close()
-	f, err := fleet.Join(ctx, fleet.Config[*ledger]{
+	config := fleet.Config[*ledger]{
 		Name: "ledger", Cluster: cluster, Replica: id, Addr: addr,
 		Tenants: fleet.Poll(10*time.Second, db.tenants), Open: db.open,
-	})
+	}
+	if onDemand {
+		if _, err := db.accountExists(ctx, ""); err != nil {
+			return fmt.Errorf("check that the current schema.sql is applied: %w", err)
+		}
+		config.Tenants = fleet.OnDemand(fleet.Demand{Idle: 5 * time.Minute, MaxOpen: 10_000, Exists: db.accountExists})
+		config.Open, config.Erase = db.openAccount, db.eraseAccount
+	}
+	f, err := fleet.Join(ctx, config)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
 
 	mux := http.NewServeMux()
+	if onDemand {
+		mux.HandleFunc("PUT /tenants/{tenant}", db.handleSignUp)
+		mux.Handle("DELETE /tenants/{tenant}", f.HandleDelete(fleet.PathValue("tenant")))
+	}
 	mux.Handle("POST /tenants/{tenant}/entries", f.Handle(fleet.PathValue("tenant"), func(w http.ResponseWriter, r *http.Request, l *ledger) error {
 		var body entry
 		if err := json.NewDecoder(r.Body).Decode(&body); err != nil || body.ID == "" || len(body.ID) > 128 || strings.ContainsRune(body.ID+body.Text, 0) {
-			http.Error(w, `the body has to be {"id":"...","text":"..."}, with an id of up to 128 bytes and no zero bytes`, http.StatusBadRequest)
+			http.Error(w, `the body must be {"id":"...","text":"..."}, with an id of up to 128 bytes and no zero bytes`, http.StatusBadRequest)
 			return nil
 		}
 		written, err := l.append(body.ID, body.Text)
@@ -77,9 +97,9 @@ func serve(ctx context.Context, id, addr, nodes, url string) error {
 	mux.Handle("GET /tenants/{tenant}/entries", f.Handle(fleet.PathValue("tenant"), func(w http.ResponseWriter, _ *http.Request, l *ledger) error {
 		return json.NewEncoder(w).Encode(l.all())
 	}))
-	server := &http.Server{Addr: addr, Handler: mux}
+	server := &http.Server{Handler: mux, ReadHeaderTimeout: 10 * time.Second}
 	failed := make(chan error, 1)
-	go func() { failed <- server.ListenAndServe() }()
+	go func() { failed <- server.Serve(f.Listener(listener)) }()
 	select {
 	case err := <-failed:
 		return err

@@ -42,6 +42,9 @@ func TestMain(m *testing.M) {
 // its own, and returns its URL. Without the server's programs the test is skipped.
 func startDatabase(t *testing.T) string {
 	t.Helper()
+	if testing.Short() {
+		t.Skip("starts a PostgreSQL server")
+	}
 	found, _ := filepath.Glob("/usr/lib/postgresql/*/bin") // Debian has them outside of PATH
 	t.Setenv("PATH", strings.Join(append(found, os.Getenv("PATH")), ":"))
 	for _, program := range []string{"initdb", "postgres"} {
