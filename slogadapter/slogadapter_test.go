@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
+
 	"example.com/tenure/internal/freeport"
 	"example.com/tenure/node"
 	"example.com/tenure/slogadapter"
@@ -60,4 +62,12 @@ func (b *lockedBuffer) String() string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.text.String()
+}
+
+func TestSourceAndFormat(t *testing.T) {
+	var out strings.Builder
+	slogadapter.New(slog.New(slog.NewTextHandler(&out, &slog.HandlerOptions{AddSource: true}))).Info("line", "size", hclog.Fmt("%dMB", 3))
+	if line := out.String(); !strings.Contains(line, "slogadapter_test.go:") || !strings.Contains(line, "size=3MB") {
+		t.Errorf("got %s", line)
+	}
 }
