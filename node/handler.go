@@ -9,6 +9,7 @@ import (
 	"example.com/tenure"
 	"example.com/tenure/auth"
 	"example.com/tenure/fsm"
+	"example.com/tenure/internal/access"
 	"example.com/tenure/internal/leader"
 	"example.com/tenure/internal/route"
 	"example.com/tenure/internal/wire"
@@ -17,32 +18,23 @@ import (
 // handler answers the operations of the framed protocol: from clients, and from
 // other nodes that pass on what they were asked.
 type handler struct {
-	node *Node
-	conn net.Conn
-	role auth.Role // of the other end
+	node  *Node
+	conn  net.Conn
+	guard *access.Guard // of the other end
 	// client says that the other end is no node, and keeps that it holds leases, as
 	// the port knows.
 	client, keeps bool
 }
 
 func (n *Node) newHandler(conn net.Conn, peer wire.Hello) *handler {
-	return &handler{node: n, conn: conn, role: auth.CallerOf(conn).Role, client: peer.NodeID == ""}
-}
-
-// roles are what the operations take. Those that are not here are for nodes.
-var roles = map[byte]auth.Role{
-	wire.OpConfigure: auth.Admin, wire.OpJoin: auth.Admin, wire.OpRemove: auth.Admin, wire.OpTransfer: auth.Admin,
-	wire.OpLease: auth.Lease, wire.OpGet: auth.Read, wire.OpMembers: auth.Read, wire.OpList: auth.Read, wire.OpFollow: auth.Read,
+	guard := &access.Guard{Caller: auth.CallerOf(conn), Remote: conn.RemoteAddr().String(), Audit: n.journal.audit}
+	return &handler{node: n, conn: conn, guard: guard, client: peer.NodeID == ""}
 }
 
 func (h *handler) Handle(req *wire.Request) {
 	n := h.node
-	need, known := roles[req.Op]
-	if !known {
-		need = auth.Node
-	}
-	if h.role < need {
-		req.Reply(wire.AppendFailure(nil, &tenure.InvalidError{Field: "role", Value: h.role.String(), Bound: fmt.Sprintf("%v or more for this operation", need)}))
+	if err := h.authorize(req); err != nil {
+		req.Reply(wire.AppendFailure(nil, err))
 		return
 	}
 	switch req.Op {
@@ -51,14 +43,21 @@ func (h *handler) Handle(req *wire.Request) {
 	case wire.OpReadIndex:
 		n.serveReadIndex(req)
 	case wire.OpGet:
-		serve(n, req, inTurn(h, n.reads, func(ctx context.Context, key string) (any, error) { return n.get(ctx, key, hops(req)) }))
+		serve(n, req, inTurn(h, n.reads, func(ctx context.Context, key string) (any, error) {
+			if err := h.guard.Key("get", key, auth.Read); err != nil {
+				return nil, err
+			}
+			return n.get(ctx, key, hops(req))
+		}))
 	case wire.OpList:
 		list := inTurn(h, n.listings, func(ctx context.Context, l tenure.Listing) (any, error) {
-			page, err := n.listFor(ctx, l)
+			page, err := h.list(ctx, l)
 			return encoded(wire.AppendPage(nil, &page)), err
 		})
 		serve(n, req, func(ctx context.Context, l tenure.Listing) (any, error) {
-			if err := l.Validate(); err != nil { // what can't be need not wait for its turn
+			checked := l
+			checked.Cursor = ""                        // still has its index; List validates the rest
+			if err := checked.Validate(); err != nil { // what can't be need not wait for its turn
 				return nil, err
 			}
 			return list(ctx, l)
@@ -67,7 +66,12 @@ func (h *handler) Handle(req *wire.Request) {
 		if !affordable(req, req.Linger()) {
 			return
 		}
-		serve(n, req, func(ctx context.Context, ask wire.Follow) (any, error) { return n.watchFor(ctx, &ask) })
+		serve(n, req, func(ctx context.Context, ask wire.Follow) (_ any, err error) {
+			if ask.Options, err = h.guard.Watch(ask.Options); err != nil {
+				return nil, err
+			}
+			return n.watchFor(ctx, &ask)
+		})
 	case wire.OpMembers:
 		serve(n, req, func(ctx context.Context, _ struct{}) (any, error) { return n.members(ctx, hops(req)) })
 	case wire.OpJoin:
@@ -76,6 +80,8 @@ func (h *handler) Handle(req *wire.Request) {
 		serve(n, req, func(ctx context.Context, c tenure.ClusterChange) (any, error) {
 			return nil, n.configure(ctx, c, hops(req))
 		})
+	case wire.OpPrune:
+		serve(n, req, func(ctx context.Context, p tenure.PruneRequest) (any, error) { return n.prune(ctx, p, hops(req)) })
 	case wire.OpRemove:
 		serve(n, req, func(ctx context.Context, id string) (any, error) { return nil, n.remove(ctx, id, hops(req)) })
 	case wire.OpTransfer:
@@ -177,13 +183,17 @@ func (h *handler) serveLease(req *wire.Request) {
 		req.Reply(wire.AppendFailure(nil, malformed(err)))
 		return
 	}
-	if first.Kind != fsm.Acquire {
+	if first.Kind != fsm.Acquire && h.guard.RoleFor(first.Key) >= auth.Lease {
 		held := n.machine.Holds(first.Owner)
 		req.Reserve(first.Owner, held*leaseMemory)
 		if keeps := held > 0; keeps != h.keeps {
 			h.keeps = keeps
 			n.port.Keep(h.conn, keeps)
 		}
+	}
+	if hops(req) == 0 && n.sequencer.Load() == nil { // during an election, do not decode every retry only to refuse it
+		req.Reply(wire.AppendFailure(nil, n.notLeader()))
+		return
 	}
 	// What waits has memory of its own, and must not need it twice.
 	if waiting && !affordable(req, req.Linger()) || !affordable(req, req.Spend(count*commandMemory)) {
@@ -197,6 +207,10 @@ func (h *handler) serveLease(req *wire.Request) {
 	b := route.Batch{Commands: commands, Waits: waits}
 	if b.Mixed() {
 		req.Reply(wire.AppendFailure(nil, malformed(errors.New("acquires together with other commands"))))
+		return
+	}
+	if h.needsGuard(b) {
+		n.background.start(func() { h.serveGuarded(req, b) })
 		return
 	}
 	if s := n.sequencer.Load(); s != nil {

@@ -3,10 +3,13 @@ package node
 import (
 	"cmp"
 	"context"
+	"errors"
 	"io"
 	"net"
 	"net/http"
+	"slices"
 	"strings"
+	"time"
 
 	"example.com/tenure/auth"
 	"example.com/tenure/internal/httpapi"
@@ -15,14 +18,16 @@ import (
 
 // httpHandler serves the HTTP API.
 func (n *Node) httpHandler() http.Handler {
-	cfg := httpapi.Config{Backend: backend{n}, MaxLong: max(n.port.MaxHTTP()/2, 1)}
+	cfg := httpapi.Config{Backend: backend{n}, Prune: n.Prune, MaxLong: max(n.port.MaxHTTP()/2, 1)}
 	if host, _, err := net.SplitHostPort(n.cfg.Advertise); err == nil {
 		cfg.Hosts = []string{host}
 	}
 	if n.cfg.TLS != nil { // whoever asks for that name has checked that a node answers
 		cfg.Hosts = append(cfg.Hosts, cmp.Or(n.cfg.TLS.NodeName, auth.DefaultNodeName))
 	}
-	cfg.Role = n.roleOf
+	cfg.Hosts = append(cfg.Hosts, n.cfg.HTTPHosts...)
+	cfg.Caller, cfg.Audit, cfg.History = n.callerOf, n.journal.audit, n.journal.history
+	cfg.RestoreWait, cfg.Debug = n.restoreWait, n.cfg.Debug
 	cfg.Hello = func() wire.Hello {
 		if !n.participates() {
 			return wire.Hello{}
@@ -35,18 +40,32 @@ func (n *Node) httpHandler() http.Handler {
 // httpConn is where a request's context has its connection.
 type httpConn struct{}
 
-// roleOf returns what the sender of an HTTP request may do, by his certificate
-// or his token. The token may come as the password of a browser.
-func (n *Node) roleOf(r *http.Request) auth.Role {
-	role := r.Context().Value(httpConn{}).(auth.Peer).Role()
+// callerOf combines the certificate and the token of an HTTP request. A browser sends
+// the token as a password.
+func (n *Node) callerOf(r *http.Request) auth.Caller {
+	cert := auth.CallerOf(r.Context().Value(httpConn{}).(net.Conn))
 	if n.cfg.TLS == nil || n.cfg.TLS.Tokens == nil {
-		return role
+		return cert
 	}
-	token, ok := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
-	if !ok {
-		_, token, _ = r.BasicAuth()
+	scheme, secret, _ := strings.Cut(r.Header.Get("Authorization"), " ")
+	if !strings.EqualFold(scheme, "Bearer") {
+		_, secret, _ = r.BasicAuth()
 	}
-	return max(role, n.cfg.TLS.Tokens.Role(token))
+	switch token := n.cfg.TLS.Tokens.Caller(strings.TrimSpace(secret)); {
+	case token.Name == "":
+		return cert
+	case cert.Name == "":
+		token.Role = max(token.Role, cert.Role)
+		return token
+	default:
+		return auth.Caller{Name: cert.Name + " with " + token.Name, Role: max(cert.Role, token.Role), Rules: slices.Concat(cert.Rules, token.Rules)}
+	}
+}
+
+// restoreWait returns how long a restored cluster still refuses to grant keys.
+func (n *Node) restoreWait() time.Duration {
+	_, left, _ := n.machine.Marker()
+	return left
 }
 
 // backend is a node as the HTTP API sees it.
@@ -55,4 +74,10 @@ type backend struct{ *Node }
 func (b backend) Backup(ctx context.Context, w io.Writer) error {
 	_, err := b.Node.Backup(ctx, w)
 	return err
+}
+
+// WriteMetrics adds the process metrics. Node.WriteMetrics omits them, because an
+// embedder's registry has its own.
+func (b backend) WriteMetrics(w io.Writer) error {
+	return errors.Join(b.Node.WriteMetrics(w), writeProcessMetrics(w))
 }

@@ -3,6 +3,7 @@ package node
 import (
 	"fmt"
 	"io"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -35,7 +36,15 @@ func (r replica) StoreConfiguration(index uint64, _ raft.Configuration) {
 	r.node.machine.Pass(index)
 }
 
-func (r replica) Restore(source io.ReadCloser) error { return r.node.machine.Restore(source) }
+func (r replica) Restore(source io.ReadCloser) error {
+	if err := r.node.machine.Restore(source); err != nil {
+		return err
+	}
+	if wait := r.node.restoreWait(); wait > 0 {
+		r.node.log.Warn("restored from a backup; no key is granted until the previous cluster's leases have expired", "at_most", wait.Round(time.Second))
+	}
+	return nil
+}
 
 func (r replica) Snapshot() (raft.FSMSnapshot, error) {
 	state, err := r.node.machine.Copy()

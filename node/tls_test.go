@@ -163,6 +163,10 @@ func TestRolesOfEndpoints(t *testing.T) {
 		{"DELETE", "/v1/members/n9", "", auth.Admin},
 		{"POST", "/v1/transfer", `{"id":"n9"}`, auth.Admin},
 		{"POST", "/v1/cluster", `{"stores_known":true}`, auth.Admin},
+		{"GET", "/v1/lease?key=k", "", auth.Read},
+		{"GET", "/v1/history?key=k", "", auth.Read},
+		{"POST", "/v1/prune", "{}", auth.Admin},
+		{"POST", "/v1/init", "{}", auth.Admin},
 		{"GET", "/v1/backup", "", auth.Admin},
 	}
 	callers := map[string]auth.Role{"": auth.None, "stranger": auth.None, "read": auth.Read, "lease": auth.Lease, "admin": auth.Admin, auth.DefaultNodeName: auth.Node, "token": auth.Read}
@@ -184,7 +188,7 @@ func TestRolesOfEndpoints(t *testing.T) {
 			}
 			r.Host = auth.DefaultNodeName // as who checks that name writes it
 			if name == "token" {
-				r.Header.Set("Authorization", "Bearer "+token)
+				r.Header.Set("Authorization", "bearer "+token)
 			}
 			answer, err := client.Do(r)
 			if err != nil {

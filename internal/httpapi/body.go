@@ -21,6 +21,9 @@ import (
 	"example.com/tenure/internal/input"
 )
 
+// auditedBody is how many bytes of a request body the audit log shows.
+const auditedBody = 1 << 10
+
 // read reads the body into one of the request types. There are no query
 // parameters with a body.
 func read(r *request, into any) error {
@@ -46,6 +49,7 @@ func read(r *request, into any) error {
 		return invalid("body", "that ends early ("+err.Error()+")", "complete")
 	}
 	_ = http.NewResponseController(r.writer).SetReadDeadline(time.Time{}) // which would end a long request
+	r.body = bytes.Clone(body[:min(len(body), auditedBody)])
 	if len(body) > largeBody {
 		defer enterCoding()()
 	}

@@ -17,7 +17,9 @@ import (
 type done struct{}
 
 func (s *server) status(context.Context, *request) (any, error) {
-	return StatusOf(s.backend.Status()), nil
+	status := StatusOf(s.backend.Status())
+	status.RestoreWaitMillis = ceilMillis(s.restoreWait())
+	return status, nil
 }
 
 func (s *server) members(ctx context.Context, _ *request) (any, error) {
@@ -75,6 +77,19 @@ func (s *server) metrics(r *request) (any, error) {
 	r.writer.Header().Set("Content-Type", exposition.ContentType)
 	_, _ = r.writer.Write(text.Bytes()) // fails only if the client is gone
 	return nil, nil
+}
+
+// debug serves profiles, which can take as long as the caller asks.
+func (s *server) debug(profiles http.Handler) endpoint {
+	return func(r *request) (any, error) {
+		leave, err := s.enterLong()
+		if err != nil {
+			return nil, err
+		}
+		defer leave()
+		profiles.ServeHTTP(r.writer, r.Request)
+		return nil, nil
+	}
 }
 
 // backup streams a backup, however long that takes once it has begun. Once a part of it

@@ -227,12 +227,12 @@ func (r *reader) List(ctx context.Context, l tenure.Listing) (tenure.Page, error
 // However many ask for the page, a fleet, which may be large, is in memory once.
 func TestPagesReadAFleetOnce(t *testing.T) {
 	backend := &reader{fake: newFake()}
-	backend.records["books/m/r1/a"] = &fakeRecord{Record: tenure.Record{Key: "books/m/r1/a", Owner: "r1/a", Epoch: 1, Held: true}}
+	backend.records["books/m/r1/a?addr=x"] = &fakeRecord{Record: tenure.Record{Key: "books/m/r1/a?addr=x", Owner: "r1/a", Epoch: 1, Held: true}}
 	h := NewHandler(Config{Backend: backend})
 	var wg sync.WaitGroup
 	for range 20 {
 		wg.Go(func() {
-			if w := ask(h, "GET", "/", ""); !strings.Contains(w.Body.String(), "Fleet books") {
+			if w := ask(h, "GET", "/", ""); !strings.Contains(w.Body.String(), "?fleet=books") {
 				t.Errorf("the page is %d %s", w.Code, w.Body)
 			}
 		})

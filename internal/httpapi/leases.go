@@ -113,7 +113,7 @@ func (s *server) acquire(r *request) (any, error) {
 	ctx, cancel := bounded(r, spans.wait)
 	defer cancel()
 	acquire := func(asks []tenure.Ask) []tenure.Result {
-		return s.backend.Acquire(ctx, tenure.AcquireRequest{Owner: body.Owner, Asks: asks})
+		return r.keys.Acquire(ctx, tenure.AcquireRequest{Owner: body.Owner, Asks: asks})
 	}
 	if body.Keys == nil {
 		return s.one(acquire(asks))
@@ -153,7 +153,7 @@ func (s *server) renew(ctx context.Context, r *request, body *RenewRequest) (any
 		renewals[i] = tenure.Renewal{Key: t.Key, Epoch: uint64(t.Epoch), TTL: spans.ttl}
 	}
 	return inParts(s, r, renewals, PartItems, func(renewals []tenure.Renewal) []tenure.Result {
-		return s.backend.Renew(ctx, tenure.RenewRequest{Owner: body.Owner, Renewals: renewals})
+		return r.keys.Renew(ctx, tenure.RenewRequest{Owner: body.Owner, Renewals: renewals})
 	})
 }
 
@@ -180,7 +180,7 @@ func (s *server) release(ctx context.Context, r *request, body *ReleaseRequest) 
 		}
 	}
 	return inParts(s, r, endings, PartItems, func(endings []tenure.Ending) []tenure.Result {
-		return s.backend.Release(ctx, tenure.ReleaseRequest{Owner: body.Owner, Endings: endings, Forget: body.Forget})
+		return r.keys.Release(ctx, tenure.ReleaseRequest{Owner: body.Owner, Endings: endings, Forget: body.Forget})
 	})
 }
 
@@ -193,12 +193,12 @@ func checkTenures[T any](r *request, tenures Items[T]) error {
 }
 
 // forget answers POST /v1/forget.
-func (s *server) forget(ctx context.Context, _ *request, body *ForgetRequest) (any, error) {
+func (s *server) forget(ctx context.Context, r *request, body *ForgetRequest) (any, error) {
 	if err := tenure.ValidateOwner(body.Owner); err != nil {
 		return nil, about(body.Key, err)
 	}
 	tenures := []tenure.Tenure{{Key: body.Key, Epoch: uint64(body.Epoch)}}
-	return s.one(s.backend.Forget(ctx, tenure.ForgetRequest{Owner: body.Owner, Tenures: tenures}))
+	return s.one(r.keys.Forget(ctx, tenure.ForgetRequest{Owner: body.Owner, Tenures: tenures}))
 }
 
 // one returns the answer to a request for one key.
@@ -283,7 +283,7 @@ func (s *server) get(ctx context.Context, r *request) (any, error) {
 	if err := tenure.ValidateKey(r.name); err != nil {
 		return nil, err
 	}
-	view, err := s.backend.Get(ctx, r.name)
+	view, err := r.keys.Get(ctx, r.name)
 	if err != nil {
 		return nil, reading(err)
 	}
@@ -313,7 +313,7 @@ func (s *server) list(r *request) (any, error) {
 	}
 	ctx, cancel := bounded(r, 0)
 	defer cancel()
-	page, err := s.backend.List(ctx, listing)
+	page, err := r.keys.List(ctx, listing)
 	if err != nil {
 		return nil, reading(err)
 	}

@@ -2,20 +2,20 @@ package httpapi
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	_ "embed" // the page's parts
 	"encoding/base64"
 	"fmt"
 	"html/template"
-	"net/url"
-	"reflect"
-	"strings"
-	"sync"
+	"slices"
 	"time"
 
 	"example.com/tenure"
-	"example.com/tenure/fleet"
+	"example.com/tenure/auth"
+	"example.com/tenure/internal/fleet/state"
+	"example.com/tenure/internal/history"
 )
 
 //go:embed page.html
@@ -27,7 +27,7 @@ var pageStyle string
 //go:embed page.js
 var pageScript string
 
-var pageTemplate = template.Must(template.New("page").Funcs(template.FuncMap{"first": first}).Parse(pageHTML))
+var pageTemplate = template.Must(template.New("page").Funcs(template.FuncMap{"name": tenure.Quote, "utc": utc, "problem": replicaProblem}).Parse(pageHTML))
 
 // pagePolicy lets the page load nothing but itself, and talk to its node only.
 var pagePolicy = fmt.Sprintf("default-src 'none'; style-src 'sha256-%s'; script-src 'sha256-%s'; connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'",
@@ -38,40 +38,71 @@ func sumOf(text string) string {
 	return base64.StdEncoding.EncodeToString(sum[:])
 }
 
-// pageLeases is how many leases a search shows.
-const pageLeases = 100
-
-// A pageView is what the page shows. It is for reading: nothing on it changes
-// anything.
-type pageView struct {
-	Style              template.CSS
-	Script             template.JS
-	Status             tenure.Status
-	Level              string // "", "warn" or "bad"
-	Headline           string
-	Advice             []string
-	Fleets             []fleet.Status
-	Key, Prefix, Owner string // searched for
-	Searched, More     bool
-	Leases             []tenure.View
-	Problem            string // of the search
+func utc(t time.Time) string {
+	if t.IsZero() {
+		return "unknown"
+	}
+	return t.UTC().Format(time.DateTime)
 }
 
-// page answers GET / for people.
+// A pageView is the content of the read-only status page.
+type pageView struct {
+	Style  template.CSS
+	Script template.JS
+	Now    time.Time
+
+	Key, At, Prefix, Owner, Fleet, Replica string // from the query
+
+	Status   tenure.Status
+	Level    string // "", "warn" or "bad"
+	Headline string
+	Advice   []string
+	Problems []string // with the query
+
+	Fleets    []fleetView // that the caller may read
+	Detail    *fleetView  // the selected one
+	FleetNote string      // if Fleets is incomplete or old
+
+	Listed  bool
+	Leases  []tenure.View
+	More    string // link to the next page of Leases
+	Changes []history.Event
+
+	NoRecord bool
+	Sleeping []string // the keys that Key would have as an on-demand tenant
+	History  *history.Page
+	AtTime   time.Time
+	Timeline *timeline
+}
+
+// Overview reports whether the page shows the whole cluster.
+func (v *pageView) Overview() bool { return v.Key+v.Prefix+v.Owner+v.Fleet+v.Replica == "" }
+
+// page serves the status page.
 func (s *server) page(r *request) (any, error) {
-	values, err := query(r, "key", "prefix", "owner")
+	values, err := query(r, "key", "at", "before", "prefix", "owner", "fleet", "replica", "cursor")
 	if err != nil {
 		return nil, err
 	}
-	view := pageView{Style: template.CSS(pageStyle), Script: template.JS(pageScript), Status: s.backend.Status(),
-		Key: values.Get("key"), Prefix: values.Get("prefix"), Owner: values.Get("owner")}
-	view.judge(s.backend.Ready())
-	if view.Status.Leader != "" { // else who would answer?
-		view.Fleets = s.fleets()
+	v := &pageView{
+		Style: template.CSS(pageStyle), Script: template.JS(pageScript), Status: s.backend.Status(),
+		Key: values.Get("key"), At: values.Get("at"), Prefix: values.Get("prefix"), Owner: values.Get("owner"),
+		Fleet: values.Get("fleet"), Replica: values.Get("replica"),
 	}
-	s.search(r, values, &view)
+	v.showFleets(s.fleets.latest(localState{s.backend}), r.guard.Caller)
+	v.summarize(s.backend.Ready(), s.restoreWait())
+	v.Now = time.Now()
+	show := s.showLeases
+	if v.Key != "" {
+		show = s.showKey
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), searchTime)
+	defer cancel()
+	if err := show(ctx, r, values, v); err != nil {
+		v.Problems = append(v.Problems, err.Error())
+	}
 	var text bytes.Buffer
-	if err := pageTemplate.Execute(&text, view); err != nil {
+	if err := pageTemplate.Execute(&text, v); err != nil {
 		return nil, err
 	}
 	header := r.writer.Header()
@@ -82,10 +113,60 @@ func (s *server) page(r *request) (any, error) {
 	return nil, nil
 }
 
-// judge says how the cluster is, and what to do.
-func (v *pageView) judge(ready error) {
+// showFleets adds the fleets that the caller may read.
+func (v *pageView) showFleets(all survey, caller auth.Caller) {
+	for _, f := range all.fleets {
+		if caller.RoleFor(f.Fleet+"/") < auth.Read {
+			continue
+		}
+		v.Fleets = append(v.Fleets, f)
+		if f.Fleet == v.Fleet {
+			f.Replicas = slices.DeleteFunc(slices.Clone(f.Replicas), func(r state.Replica) bool { return v.Replica != "" && r.Replica != v.Replica })
+			v.Detail = &f
+		}
+	}
+	switch age := time.Since(all.started); {
+	case !all.complete:
+		v.FleetNote = "Not all fleets have been read yet."
+	case age > 3*fleetWait:
+		v.FleetNote = fmt.Sprintf("Fleets are shown as of %v ago.", age.Round(time.Second))
+	}
+	if all.complete && v.Fleet != "" && v.Detail == nil {
+		v.Problems = append(v.Problems, "No such fleet: "+tenure.Quote(v.Fleet))
+	}
+}
+
+// report adds a finding. The first one is the headline.
+func (v *pageView) report(level, finding, advice string) {
+	if v.Headline == "" {
+		v.Level, v.Headline = level, finding
+	} else {
+		advice = finding + ". " + advice
+	}
+	v.Advice = append(v.Advice, advice)
+}
+
+// summarize reports the health of the cluster, the worst finding first.
+func (v *pageView) summarize(notReady error, restoreWait time.Duration) {
+	s := &v.Status
+	if s.Err != "" || notReady != nil {
+		v.report("bad", "This node cannot serve requests", cmp.Or(s.Err, "Waiting for: "+s.WaitsFor))
+		v.Advice = append(v.Advice, "Everything below is this node's last known state, and may be out of date.")
+		return
+	}
+	if restoreWait > 0 {
+		v.report("bad", fmt.Sprintf("Restored from a backup: no key is granted for another %v", restoreWait.Round(time.Second)), "Leases of the previous cluster may be valid until then.")
+	}
+	if s.KeyQuota > 0 && s.Records >= s.KeyQuota {
+		v.report("bad", "The key quota is reached", "New keys are refused. See 'tenure help prune'.")
+	}
+	for _, f := range v.Fleets {
+		if problem := f.Problem(); problem != "" && len(v.Advice) < 5 {
+			v.report("bad", "Fleet "+tenure.Quote(f.Fleet)+" needs attention", "State: "+problem+".")
+		}
+	}
 	voters, reachable := 0, 0
-	for _, m := range v.Status.Members {
+	for _, m := range s.Members {
 		if m.Voter {
 			voters++
 			if m.Reachable {
@@ -93,116 +174,14 @@ func (v *pageView) judge(ready error) {
 			}
 		}
 	}
-	spare := reachable - (voters/2 + 1)
+	spare := max(reachable-(voters/2+1), 0)
+	quorum := fmt.Sprintf("Leader: %s. Reachable voters: %d of %d. Node failures tolerated: %d.", s.Leader, reachable, voters, spare)
 	switch {
-	case v.Status.Err != "":
-		v.Level, v.Headline = "bad", "This node has stopped"
-		v.Advice = []string{v.Status.Err}
-	case ready != nil:
-		v.Level, v.Headline = "bad", "This node can't serve yet"
-		v.Advice = []string{v.Status.WaitsFor}
-	case spare <= 0:
-		v.Level, v.Headline = "warn", "Serving, but no further node may fail"
-		if voters < 3 {
-			v.Advice = []string{fmt.Sprintf("%d of the nodes vote. With three, one may fail.", voters)}
-		} else {
-			v.Advice = []string{"Bring the unreachable nodes back, or replace them."}
-		}
 	case reachable < voters:
-		v.Level, v.Headline = "warn", fmt.Sprintf("Serving; %d more of the nodes may fail", spare)
-		v.Advice = []string{"Bring the unreachable nodes back, or replace them."}
+		v.report("warn", "The cluster is degraded", quorum+" Restart or replace the unreachable nodes.")
+	case spare == 0:
+		v.report("warn", "The cluster has no redundancy", quorum+" Three voters tolerate one failure.")
 	default:
-		v.Headline = fmt.Sprintf("Serving; %d of the %d nodes that vote may fail", spare, voters)
+		v.report("", "The cluster is healthy", quorum)
 	}
-	if v.Status.Leader != "" {
-		v.Advice = append(v.Advice, v.Status.Leader+" leads.")
-	}
-}
-
-const (
-	// mostFleets is how many fleets the page shows, and fleetHops how often it
-	// looks for the next one.
-	mostFleets = 10
-	fleetHops  = 50
-	// fleetTime bounds that, since the page has to come also when no leader answers.
-	fleetTime = 2 * time.Second
-	// fleetRows is how many of its moves, and tenants without a replica, it shows.
-	fleetRows = 20
-)
-
-// first returns what the page shows of a list.
-func first(list any) any {
-	v := reflect.ValueOf(list)
-	return v.Slice(0, min(v.Len(), fleetRows)).Interface()
-}
-
-// fleets returns the services that use package fleet. To read one takes memory for each of
-// its tenants, more than requests have. So one request reads at a time, for all that
-// come meanwhile.
-func (s *server) fleets() []fleet.Status {
-	s.readingMu.Lock()
-	if s.reading == nil {
-		s.reading = sync.OnceValue(func() []fleet.Status {
-			defer func() {
-				s.readingMu.Lock()
-				defer s.readingMu.Unlock()
-				s.reading = nil
-			}()
-			return s.readFleets()
-		})
-	}
-	read := s.reading
-	s.readingMu.Unlock()
-	return read()
-}
-
-// readFleets finds the fleets. All keys of one start with its name and a slash, so that a
-// look at one key is enough to pass it.
-func (s *server) readFleets() (fleets []fleet.Status) {
-	ctx, cancel := context.WithTimeout(context.Background(), fleetTime) // whoever asked first may go
-	defer cancel()
-	for after, hop := "", 0; hop < fleetHops && len(fleets) < mostFleets; hop++ {
-		next, err := s.backend.List(ctx, tenure.Listing{Cursor: after, Limit: 1})
-		if err != nil || len(next.Views) == 0 {
-			break
-		}
-		after = next.Views[0].Record.Key
-		name, _, ok := strings.Cut(after, "/")
-		if !ok {
-			continue
-		}
-		after = name + "0" // comes next to the slash
-		if status, err := fleet.ReadStatus(ctx, s.backend, name); err == nil && len(status.Replicas) > 0 {
-			fleets = append(fleets, status)
-		}
-	}
-	return fleets
-}
-
-// search finds the leases that were asked for. What is wrong with the question
-// is told on the page.
-func (s *server) search(r *request, values url.Values, v *pageView) {
-	if v.Key == "" && v.Prefix == "" && v.Owner == "" {
-		return
-	}
-	ctx, cancel := bounded(r, 0)
-	defer cancel()
-	var found []tenure.View
-	var err error
-	if v.Key != "" {
-		var one tenure.View
-		if err = tenure.ValidateKey(v.Key); err == nil {
-			one, err = s.backend.Get(ctx, v.Key)
-		}
-		found = []tenure.View{one}
-	} else if err = r.spend(pageLeases * itemMemory); err == nil {
-		var page tenure.Page
-		page, err = s.backend.List(ctx, tenure.Listing{Prefix: v.Prefix, Owner: v.Owner, Limit: pageLeases})
-		found, v.More = page.Views, page.Cursor != ""
-	}
-	if err != nil {
-		v.Problem = err.Error()
-		return
-	}
-	v.Searched, v.Leases = true, found
 }

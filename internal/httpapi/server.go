@@ -16,13 +16,13 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
 
 	"example.com/tenure"
 	"example.com/tenure/auth"
-	"example.com/tenure/fleet"
+	"example.com/tenure/internal/access"
 	"example.com/tenure/internal/budget"
+	"example.com/tenure/internal/history"
 	"example.com/tenure/internal/wire"
 )
 
@@ -32,6 +32,7 @@ const MaxBody = 8 << 20
 // Config is what a server needs.
 type Config struct {
 	Backend Backend
+	Prune   PruneFunc
 	// Hosts are names with a dot, besides IP addresses and names under
 	// localhost, by which the node may be called over a loopback connection.
 	Hosts []string
@@ -41,10 +42,15 @@ type Config struct {
 	// watches, queued acquires and backups. Fewer than there are connections, or
 	// nobody else is served meanwhile; 0 is 64.
 	MaxLong int
-	// Role returns what whoever sent a request may do. It is asked before
-	// anything but the path is looked at, and again while the request takes long.
-	// Nil lets everybody do everything.
-	Role func(*http.Request) auth.Role
+	// Caller returns the identity and rights of a request. It is called before the
+	// body is read, and periodically during a long request. Nil allows everything.
+	Caller func(*http.Request) auth.Caller
+
+	// The remaining fields are optional.
+	Audit       *access.Audit
+	History     *history.Log
+	RestoreWait func() time.Duration // until a restored cluster grants keys
+	Debug       http.Handler         // serves /debug/ to admins
 }
 
 // What a request costs of the node's memory. Each may always cost as much as
@@ -63,44 +69,59 @@ const (
 // that server sets no WriteTimeout.
 func NewHandler(cfg Config) http.Handler {
 	cfg.MaxLong = cmp.Or(cfg.MaxLong, 64)
-	if cfg.Role == nil {
-		cfg.Role = func(*http.Request) auth.Role { return auth.Node }
+	if cfg.Caller == nil {
+		cfg.Caller = func(*http.Request) auth.Caller { return auth.Caller{Role: auth.Node} }
+	}
+	if cfg.RestoreWait == nil {
+		cfg.RestoreWait = func() time.Duration { return 0 }
 	}
 	if cfg.Hello == nil {
 		cfg.Hello = func() wire.Hello { return wire.Hello{} }
 	}
-	s := &server{backend: cfg.Backend, hello: cfg.Hello, role: cfg.Role, hosts: cfg.Hosts, long: make(chan struct{}, cfg.MaxLong), memory: budget.New(memoryShare, memoryPool)}
+	s := &server{
+		backend: cfg.Backend, hello: cfg.Hello, caller: cfg.Caller, hosts: cfg.Hosts,
+		long: make(chan struct{}, cfg.MaxLong), memory: budget.New(memoryShare, memoryPool),
+		audit: cfg.Audit, history: cfg.History, restoreWait: cfg.RestoreWait,
+	}
 	s.routes = append(s.commands(), []route{
 		{http.MethodGet, "/v1/leases", auth.Read, s.list},
 		{http.MethodGet, "/v1/leases/", auth.Read, telling(s.get)},
 		{http.MethodGet, "/v1/lease", auth.Read, s.getByQuery},
 		{http.MethodGet, "/v1/watch", auth.Read, nil},
+		{http.MethodGet, "/v1/history", auth.Read, s.keyHistory},
 		{http.MethodGet, "/v1/status", auth.Read, telling(s.status)},
 		{http.MethodGet, "/v1/members", auth.Read, telling(s.members)},
 		{http.MethodPost, "/v1/members", auth.Admin, taking(s.join)},
 		{http.MethodDelete, "/v1/members/", auth.Admin, telling(s.remove)},
 		{http.MethodPost, "/v1/transfer", auth.Admin, taking(s.transfer)},
 		{http.MethodPost, "/v1/cluster", auth.Admin, taking(s.configure)},
+		{http.MethodPost, "/v1/init", auth.Admin, taking(s.initCluster)},
+		{http.MethodPost, "/v1/prune", auth.Admin, taking(cfg.Prune.serve)},
 		{http.MethodGet, "/v1/backup", auth.Admin, s.backup},
 		{http.MethodGet, "/metrics", auth.Read, s.metrics},
 		{http.MethodGet, "/", auth.Read, s.page},
 		{http.MethodGet, "/healthz", auth.None, s.health},
 		{http.MethodGet, "/readyz", auth.None, s.ready},
 	}...)
+	if cfg.Debug != nil {
+		s.routes = append(s.routes, route{http.MethodGet, "/debug/", auth.Admin, s.debug(cfg.Debug)})
+	}
 	return s
 }
 
 type server struct {
 	backend Backend
 	hello   func() wire.Hello
-	role    func(*http.Request) auth.Role
+	caller  func(*http.Request) auth.Caller
 	hosts   []string
 	routes  []route
 	long    chan struct{} // has a token for each request that may take long
 	memory  *budget.Budget
 
-	readingMu sync.Mutex
-	reading   func() []fleet.Status // returns what is being read for the page, nil while nobody reads
+	audit       *access.Audit
+	history     *history.Log
+	restoreWait func() time.Duration
+	fleets      surveyor
 }
 
 // A request is one that found its route.
@@ -110,6 +131,9 @@ type request struct {
 	name    string        // what follows a route's path, decoded
 	timeout time.Duration // in which the caller wants an answer
 	memory  *budget.Account
+	guard   *access.Guard
+	keys    guardedKeys // the only way for an endpoint below the admin role to reach keys
+	body    []byte      // its start, for the audit log
 }
 
 // spend refuses a request for which the node has not so much memory.
@@ -196,7 +220,8 @@ func (s *server) answer(w http.ResponseWriter, r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	ctx, done, err := s.authorize(w, r, route)
+	guard := &access.Guard{Caller: s.caller(r), Remote: r.RemoteAddr, Audit: s.audit}
+	ctx, done, err := s.authorize(w, r, route, guard)
 	if err != nil {
 		return nil, err
 	}
@@ -214,10 +239,13 @@ func (s *server) answer(w http.ResponseWriter, r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	req := &request{Request: r, writer: w, name: name, timeout: timeout, memory: s.memory.Open()}
+	req := &request{Request: r, writer: w, name: name, timeout: timeout, memory: s.memory.Open(), guard: guard, keys: guardedKeys{s.backend, guard}}
 	defer req.memory.Close()
 	if route.endpoint == nil {
 		return nil, s.watch(req)
+	}
+	if route.role >= auth.Admin {
+		return audited(req, route)
 	}
 	return route.endpoint(req)
 }
@@ -244,38 +272,6 @@ func (s *server) sameCluster(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-// recheckInterval is how long a request goes on whose role was taken away.
-const recheckInterval = time.Second
-
-// authorize refuses a request that takes another role than its sender has. The
-// context that it returns ends when he loses the role.
-func (s *server) authorize(w http.ResponseWriter, r *http.Request, route *route) (context.Context, func(), error) {
-	switch role := s.role(r); {
-	case role >= route.role:
-	case role == auth.None:
-		w.Header().Set("WWW-Authenticate", `Basic realm="Tenure: a token as the password"`) // so that a browser asks for one
-		return nil, nil, refusedWith(http.StatusUnauthorized, "role", role.String(), fmt.Sprintf("%v or more: show a certificate or a token that gives it", route.role))
-	default:
-		return nil, nil, refusedWith(http.StatusForbidden, "role", role.String(), fmt.Sprintf("%v or more, for %s %s", route.role, r.Method, route.path))
-	}
-	ctx, cancel := context.WithCancel(r.Context())
-	if r.Header.Get("Authorization") != "" { // a token; a connection whose certificate counts no more is cut
-		go func() {
-			tick := time.NewTicker(recheckInterval)
-			defer tick.Stop()
-			for s.role(r) >= route.role {
-				select {
-				case <-ctx.Done():
-					return
-				case <-tick.C:
-				}
-			}
-			cancel()
-		}()
-	}
-	return ctx, cancel, nil
-}
-
 // reading makes the error of a call that changes nothing definite.
 func reading(err error) error {
 	refusal := RefusalOf(err)
@@ -294,6 +290,8 @@ type route struct {
 	role     auth.Role // that it takes
 	endpoint endpoint  // nil for the watch, which writes its answer itself
 }
+
+func (r *route) String() string { return r.method + " " + r.path }
 
 // name returns the decoded name that follows the route's path.
 func (r *route) name(path string) (name string, ok bool) {

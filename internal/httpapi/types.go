@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"example.com/tenure"
+	"example.com/tenure/internal/access"
 	"example.com/tenure/internal/outcome"
 )
 
@@ -288,6 +289,9 @@ func (r Refusal) status() int {
 	case CodeLost:
 		return http.StatusGone
 	case CodeInvalid:
+		if r.Field == access.Field {
+			return http.StatusForbidden
+		}
 		return http.StatusBadRequest
 	}
 	return http.StatusServiceUnavailable
@@ -312,5 +316,7 @@ func ceilMillis(d time.Duration) int64 {
 // HeldByReplica reports whether the record is held by an owner named replica or
 // replica/ID, which is how holders name themselves.
 func HeldByReplica(r tenure.Record, replica string) bool {
-	return r.Held && strings.HasPrefix(r.Owner+"/", replica+"/")
+	return r.Held && ofReplica(r.Owner, replica)
 }
+
+func ofReplica(owner, replica string) bool { return strings.HasPrefix(owner+"/", replica+"/") }

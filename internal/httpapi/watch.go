@@ -49,7 +49,7 @@ func (s *server) watch(r *request) error {
 	if err := r.spend(watchMemory); err != nil {
 		return err
 	}
-	watcher, err := s.backend.Watch(options)
+	watcher, err := r.keys.Watch(options)
 	if err != nil {
 		return reading(err)
 	}

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"example.com/tenure"
 )
@@ -83,5 +84,18 @@ func TestEscape(t *testing.T) {
 	}
 	if got := EscapeLines(text); got != `ü\x1b[2J`+"\n"+`\u202e` {
 		t.Errorf("EscapeLines: %q", got)
+	}
+}
+
+func TestTime(t *testing.T) {
+	now := time.Date(2025, 3, 1, 9, 0, 0, 0, time.FixedZone("", 3600))
+	for text, want := range map[string]string{
+		"3:12": "03-01 02:12:00", " 23:00:05\n": "02-28 22:00:05", "2025-01-31 03:12": "01-31 02:12:00", "2025-01-31t03:12:00.5z": "01-31 03:12:00",
+		"2025-01-31T03:12:00.000+0200": "01-31 01:12:00", "90m ago": "03-01 06:30:00", "-1h": "03-01 07:00:00", "2025-03-02": "", "soon": "", "": "",
+	} {
+		got, err := Time("at", text, now)
+		if (err != nil) != (want == "") || err == nil && got.UTC().Format("01-02 15:04:05") != want {
+			t.Errorf("%q: got %v, %v; want %s UTC", text, got, err, want)
+		}
 	}
 }

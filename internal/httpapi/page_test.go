@@ -1,0 +1,82 @@
+package httpapi
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"example.com/tenure/internal/fleet/state"
+	"example.com/tenure/internal/history"
+)
+
+func wantOnPage(t *testing.T, h http.Handler, path string, texts ...string) {
+	t.Helper()
+	_, content, _ := strings.Cut(ask(h, "GET", path, "").Body.String(), "<main>")
+	content, _, _ = strings.Cut(content, "</main>")
+	for _, text := range texts {
+		if !strings.Contains(content, text) {
+			t.Errorf("%s lacks %q:\n%s", path, text, content)
+		}
+	}
+}
+
+func TestPageDuringIncidents(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		keys := []string{"notes/t/ann", "<b>&#"}
+		for i := range 60 {
+			keys = append(keys, fmt.Sprintf("cron-%02d", i))
+		}
+		cfg, f := populated(keys...)
+		cfg.RestoreWait = func() time.Duration { return 90 * time.Second }
+		h := NewHandler(cfg)
+		wantOnPage(t, h, "/", "no key is granted for another 1m30s", `<tr class="bad"><td><a href="?fleet=notes">`, "no replica is running, 1 unserved",
+			`<a href="?key=%3cb%3e%26%23">&lt;b&gt;&amp;#</a>`, `href="?cursor=cron-23"`)
+		wantOnPage(t, h, "/?key=ann", "ann has no record", `?key=notes%2ft%2fann`)
+		wantOnPage(t, h, "/?owner=r1&prefix=notes", "held, ")
+		wantOnPage(t, h, "/?owner=r", "None.")
+		wantOnPage(t, h, "/?fleet=mistyped", "No such fleet", "?fleet=notes")
+		wantOnPage(t, h, "/?key=notes/t/ann&at=0s", "held by r1/x at epoch 1", "<rect", "replica=r1")
+		f.notReady = errors.New("no leader")
+		wantOnPage(t, h, "/", "cannot serve", "?fleet=notes")
+		wantOnPage(t, h, "/?key=notes/t/ann", "gap: not recorded since")
+		f.broken = errors.New("busy")
+		wantOnPage(t, h, "/", "Not all fleets have been read")
+	})
+}
+
+func TestPageShowsOnDemandAndQuarantine(t *testing.T) {
+	cfg, _ := populated()
+	s := NewHandler(cfg).(*server)
+	s.fleets.rested = time.Now().Add(time.Hour)
+	s.fleets.last = survey{complete: true, fleets: []fleetView{viewOfFleet(state.Status{
+		Fleet: "f", OnDemand: true, Tenants: 7, Quarantined: []state.Quarantined{{Tenant: "poison", Crashes: 2}},
+		Replicas: []state.Replica{{Member: state.Member{Replica: "r1"}, Full: true, MaxOpen: 7, Evictions: 41, Refusals: 42}},
+	})}}
+	wantOnPage(t, s, "/?fleet=f", "7 awake tenants", "1 quarantined, r1 is full", ">41<", ">42<", "f/t/poison", "Fleets are shown as of")
+	wantOnPage(t, s, "/?key=asleep", "?key=f%2ft%2fasleep")
+}
+
+func TestTimeline(t *testing.T) {
+	at := func(second int64) time.Time { return time.Unix(second, 0) }
+	a, b := history.Tenure{Owner: "a", Epoch: 1}, history.Tenure{Owner: "b", Epoch: 2}
+	var got []string
+	for _, lane := range newTimeline([]history.Event{
+		{Time: at(70), Cause: history.Takeover, From: b, To: a},
+		{Time: at(50), Cause: history.Gap, Since: at(30)},
+		{Time: at(10), Cause: history.Released, From: a},
+		{Time: at(0), Cause: history.Acquired, To: a},
+	}, at(100), at(90)).Lanes {
+		for _, bar := range lane.Bars {
+			got = append(got, fmt.Sprint(bar.X, "+", bar.Width, " ", lane.Label))
+		}
+	}
+	slices.Sort(got)
+	if want := []string{"0+10 a", "10+20 no owner", "30+20 not recorded", "50+20 b", "70+20 a", "90+10 expired"}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
