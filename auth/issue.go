@@ -8,7 +8,6 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
-	"encoding/hex"
 	"encoding/pem"
 	"errors"
 	"fmt"
@@ -104,7 +103,14 @@ func issue(template *x509.Certificate, age time.Duration, parent *x509.Certifica
 // NewToken returns a token for HTTP requests, and the line that gives it a role
 // in a file of [Tokens].
 func NewToken(role Role, name string) (token, line string) {
+	return NewTokenFor(name, Rule{Role: role})
+}
+
+// NewTokenFor is [NewToken] for rights by prefix. It returns one line per rule.
+func NewTokenFor(name string, rules ...Rule) (token, lines string) {
 	token = rand.Text()
-	sum := sha256.Sum256([]byte(token))
-	return token, fmt.Sprintf("%s %s %s\n", role, name, hex.EncodeToString(sum[:]))
+	for _, rule := range rules {
+		lines += fmt.Sprintf("%s %s %x\n", rule, name, sha256.Sum256([]byte(token)))
+	}
+	return token, lines
 }

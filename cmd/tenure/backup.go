@@ -12,21 +12,23 @@ import (
 	"time"
 
 	"example.com/tenure"
+	"example.com/tenure/internal/httpapi"
+	"example.com/tenure/internal/input"
+	"example.com/tenure/internal/osfile"
 	"example.com/tenure/node"
 )
 
 var backupVerb = verb{
 	name:    "backup",
-	summary: "write a backup of the cluster, or of a stopped node's data",
+	summary: "back up the cluster or a stopped node",
 	help: `
-The backup is one file with all keys, epochs and members, and no secret. FILE is
-replaced only once the backup is whole; '-' is standard output, and a device or a
-pipe is written into.
+A backup is one file with all keys, epochs and members, and no secrets. FILE is
+replaced only after the backup is complete and verified. FILE can also be a
+device, a pipe, or '-' for standard output.
 
-From a running cluster it has everything that was acknowledged before. After a
-majority of the nodes was lost for good, take it from the data of the newest
-node that is left: 'tenure inspect' shows the term and the index; the higher
-term is newer, then the higher index. That node must not run.
+A backup of a running cluster has every change acknowledged before it began. If
+a majority of the nodes is permanently lost, stop the survivors and back up each
+with --data. Use the backup with the highest term, and then the highest index.
 
   tenure backup /backups/tenure
   tenure backup - | gzip > tenure.gz
@@ -38,19 +40,18 @@ term is newer, then the higher index. That node must not run.
 func prepareBackup(c *call) action {
 	file := c.operand("FILE", nil)
 	where := c.address()
-	data := c.text(flagRow{name: "data", value: "DIR", usage: "the data folder of a node that does not run, instead of a cluster"}, nil)
+	timeout := c.duration("timeout", "fail if no data arrives for this long", httpapi.Allowance+defaultTimeout, checkTimeout)
+	data := c.text(flagRow{name: "data", value: "DIR", usage: "back up the data directory of a stopped node instead of a cluster"}, nil)
 	return func(ctx context.Context) error {
 		write := func(w io.Writer) error {
+			written, stop := c.startProgress("backing up")
+			defer stop()
+			w = io.MultiWriter(w, written)
 			if *data != "" {
 				_, err := node.BackupStopped(ctx, node.DiskStorage(*data), w)
 				return err
 			}
-			client, err := where.client()
-			if err != nil {
-				return err
-			}
-			defer client.Close()
-			return client.Backup(ctx, w) // however long it takes
+			return download(ctx, where, *timeout, w)
 		}
 		if file.value == "-" {
 			return write(c.stdout)
@@ -98,23 +99,26 @@ func replaceFile(path string, write func(io.Writer) error) (info node.BackupInfo
 	if err := errors.Join(f.Sync(), f.Close()); err != nil {
 		return info, err
 	}
-	return info, os.Rename(f.Name(), path)
+	if err := os.Rename(f.Name(), path); err != nil {
+		return info, err
+	}
+	return info, osfile.SyncDir(filepath.Dir(path))
 }
 
 var inspectVerb = verb{
 	name:    "inspect",
-	summary: "check a backup and show what is in it",
+	summary: "verify a backup and show its contents",
 	help: `
-It reads the whole file and fails if the file was cut or changed.
+Fails if the backup is truncated or corrupt. FILE can be compressed with gzip,
+or '-' for standard input.
 `,
 	prepare: func(c *call) action {
 		file := c.operand("FILE", nil)
 		return func(context.Context) error {
-			f, err := os.Open(file.value)
+			f, err := c.readBackup(file.value, new(progress))
 			if err != nil {
 				return err
 			}
-			defer f.Close()
 			info, err := node.InspectBackup(f)
 			if err != nil {
 				return fmt.Errorf("%s: %w", file.value, err)
@@ -142,22 +146,22 @@ func (c *call) tellBackup(info node.BackupInfo) error {
 
 var restoreVerb = verb{
 	name:    "restore",
-	summary: "make a new cluster of one node from a backup",
+	summary: "create a new one-node cluster from a backup",
 	help: `
-For a cluster that lost a majority of its nodes, or all of them, for good. What
-was acknowledged after the backup is lost. It writes the data folder of one node,
-which 'tenure serve' starts like any other; the rest join it with empty folders.
+Use this after a majority of the nodes is permanently lost. Changes acknowledged
+after the backup are lost. The command writes the data directory of one node.
+Start it with 'tenure serve'; other nodes join with empty data directories.
+FILE can be compressed with gzip, or '-' for standard input.
 
-Two lives of one cluster at once would give keys to two owners. So no node of the
-old one may run, now or ever again: restore asks at their addresses, refuses if
-anybody answers but a node that waits for a cluster, and wants --old-cluster-is-gone
-said, since silence is no proof. Nodes with TLS can only be asked with a certificate.
+If the old and the new cluster both run, a key can have two owners. restore
+contacts the old addresses and fails if anything responds, except a node that is
+waiting for a cluster. Contacting nodes with TLS requires a certificate. Silence
+is no proof, so you must also confirm with --old-cluster-is-gone.
 
-Every tenure is ended and holders acquire anew, under epochs above all before.
-Nothing is granted for the old cluster's largest TTL after the start, because
-holders of the old cluster may still be inside their leases; --holders-stopped
-says that none of them runs. If that TTL was raised after the backup, say to what,
-with --largest-ttl: the backup doesn't know.
+All tenures end, and new epochs are higher than all earlier ones. Old holders
+may still be within their leases, so the new cluster grants no key for the old
+cluster's largest TTL. --holders-stopped skips that wait. If the largest TTL was
+raised after the backup, give the new value with --largest-ttl.
 
   tenure restore /backups/tenure --id n1 --data /var/lib/tenure --old-cluster-is-gone
 `,
@@ -166,42 +170,44 @@ with --largest-ttl: the backup doesn't know.
 
 func prepareRestore(c *call) action {
 	file := c.operand("FILE", nil)
-	id := c.text(flagRow{name: "id", value: "ID", required: true, usage: "the name of the node that the data will be of"}, nil)
-	data := c.text(flagRow{name: "data", value: "DIR", required: true, usage: "the folder to write, which must be new or empty"}, nil)
-	gone := c.toggle("old-cluster-is-gone", "no node of the old cluster runs or will ever run again")
-	stopped := c.toggle("holders-stopped", "no holder of the old cluster runs either: grant at once")
-	largest := c.duration("largest-ttl", "the old cluster's, if it was raised after the backup", -1, func(ttl time.Duration) error {
+	id := c.text(flagRow{name: "id", value: "ID", required: true, usage: "ID of the new node"}, nil)
+	data := c.text(flagRow{name: "data", value: "DIR", required: true, usage: "data directory to create; must be absent or empty"}, nil)
+	gone := c.toggle("old-cluster-is-gone", "confirm that no node of the old cluster runs or will run again")
+	stopped := c.toggle("holders-stopped", "confirm that no holder of the old cluster runs, and grant keys immediately")
+	largest := c.duration("largest-ttl", "the old cluster's largest TTL, if it was raised after the backup", -1, func(ttl time.Duration) error {
 		return tenure.ValidateTTL(ttl, tenure.MaxTTL)
 	})
 	var above uint64
-	c.text(flagRow{name: "epoch-above", value: "N", usage: "the highest epoch that any store of the service's data holds, where the clock can't tell"}, func(text string) (err error) {
-		if above, err = strconv.ParseUint(text, 10, 64); err == nil {
-			err = tenure.ValidateEpoch(above)
+	c.text(flagRow{name: "epoch-above", value: "N", usage: "start epochs above N, the highest in your stores; needed if the clock is wrong"}, func(text string) (err error) {
+		if above, err = strconv.ParseUint(strings.TrimSpace(text), 10, 64); err != nil {
+			return invalid("epoch-above", strconv.Quote(text), fmt.Sprintf("from 1 to %d", uint64(tenure.MaxEpoch)))
 		}
-		return err
+		return tenure.ValidateEpoch(above)
 	})
 	secure := c.tls()
 	c.afterwards(func() error {
 		if !*gone {
-			return c.usage("--old-cluster-is-gone is missing: a restore beside nodes of the old cluster, also ones that come back later, gives keys to two owners")
+			return c.usage("--old-cluster-is-gone is missing: if a node of the old cluster runs now or later, a restore gives keys to two owners")
 		}
 		return nil
 	})
 	return func(ctx context.Context) error {
-		f, err := os.Open(file.value)
+		read, stop := c.startProgress("restoring")
+		defer stop()
+		f, err := c.readBackup(file.value, read)
 		if err != nil {
 			return err
 		}
-		defer f.Close()
 		restored, err := node.Restore(ctx, f, node.RestoreConfig{
 			ID: *id, Dir: *data, EpochAbove: above, LargestTTL: max(*largest, 0), HoldersStopped: *stopped, TLS: orNil(secure),
 		})
+		stop()
 		if err != nil {
 			return err
 		}
-		return c.did(restored, `%s is now the data of %s, the only node of the new cluster %s.
-Lost is what was acknowledged after %s. Every new epoch is above %d.
-Start it with 'tenure serve --id %s --data %s ...'; the others join it with empty folders.
-Nothing is granted for %v after its start.`, *data, *id, restored.ClusterID, restored.Backup.TakenAt.Format(time.RFC3339), restored.EpochBase, *id, *data, restored.Window)
+		return c.did(restored, `%s is now the data directory of %s, the only node of the new cluster %s.
+Changes acknowledged after %s are lost. Every new epoch is above %d.
+Start the node with: tenure serve --id %s --data %s ...
+Other nodes join it with empty data directories. No key is granted for %v after it starts.`, *data, *id, restored.ClusterID, restored.Backup.TakenAt.Format(time.RFC3339), restored.EpochBase, *id, input.ShellQuote(*data), restored.Window)
 	}
 }

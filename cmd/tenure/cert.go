@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,62 +9,70 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 
 	"example.com/tenure/auth"
+	"example.com/tenure/internal/input"
 )
 
 var certVerb = verb{
 	name:    "cert",
-	summary: "make certificates and tokens, for who has no authority of his own",
+	summary: "create a CA, certificates and API tokens",
 	help: `
-  tenure cert ca                 the authority: ca.crt for everybody, ca.key for the safe
-  tenure cert node n1            n1.crt and n1.key, for a node
-  tenure cert client ledger      ledger.crt and ledger.key, for a client of that name
-  tenure cert token read grafana prints a token for HTTP requests, and adds it to the file 'tokens'
+  tenure cert ca                        ca.crt and ca.key
+  tenure cert node n1 --san 10.0.0.1    n1.crt and n1.key
+  tenure cert client ledger             ledger.crt and ledger.key
+  tenure cert token read grafana        prints a token; adds its hash to 'tokens'
+  tenure cert token lease:jobs/ cron    a token limited to a key prefix
 
-A client's name gives it a role: 'tenure serve --allow admin=ops,lease=ledger'. The
-names read, lease and admin have theirs without being allowed. Whoever
-has ca.key can make nodes, so keep it where no node is. Nothing that exists is
-overwritten.
+A client gets its role by name: 'tenure serve --allow admin=ops,lease=ledger'.
+Only if --allow is not set, the names read, lease and admin have those roles.
+
+Anyone with ca.key can create a node, so keep it off the nodes. Existing files
+are never overwritten.
 `,
 	prepare: prepareCert,
 }
 
 func prepareCert(c *call) action {
-	kind := c.operand("ca|node|client|token", func(text string) error {
-		if !slices.Contains([]string{"ca", "node", "client", "token"}, text) {
-			return invalid("kind", fmt.Sprintf("%q", text), "ca, node, client or token")
-		}
-		return nil
+	var kind string
+	c.operand("ca|node|client|token", func(text string) (err error) {
+		kind, err = input.Choice("kind", text, "ca", "node", "client", "token")
+		return err
 	})
 	name := c.option("NAME", nil)
 	second := c.option("TOKEN-NAME", nil)
-	dir := c.text(flagRow{name: "dir", value: "DIR", usage: "the folder of the files (default the present one)"}, nil)
-	nodeName := c.text(flagRow{name: "tls-node-name", value: "NAME", usage: "what the certificates of nodes have (default " + auth.DefaultNodeName + ")"}, nil)
-	c.afterwards(func() error {
+	dir := c.text(flagRow{name: "dir", value: "DIR", usage: "directory of the files, created if missing (default the current directory)"}, nil)
+	nodeName := c.text(flagRow{name: "tls-node-name", value: "NAME", usage: "name that identifies node certificates (default " + auth.DefaultNodeName + ")"}, nil)
+	sans := c.list(flagRow{name: "san", value: "NAME,...", usage: "additional DNS names or IP addresses of a node, for curl and browsers"})
+	var rules []auth.Rule
+	c.afterwards(func() (err error) {
 		switch {
-		case kind.value == "ca" && name.given, kind.value != "token" && second.given:
+		case len(*sans) > 0 && kind != "node":
+			return c.usage("--san applies only to node certificates")
+		case kind == "ca" && name.given, kind != "token" && second.given:
 			return c.usage("too many names")
-		case kind.value != "ca" && !name.given:
-			return c.usage("whose? A NAME is missing")
-		case kind.value == "token" && !second.given:
+		case kind != "ca" && !name.given:
+			return c.usage("NAME is missing")
+		case kind == "token" && !second.given:
 			return c.usage("'tenure cert token ROLE NAME' takes a role and a name")
 		case second.given && len(strings.Fields(second.value)) != 1 || strings.TrimSpace(second.value) != second.value:
-			return c.usage("a token's name is one word: nodes would take none of the tokens in the file otherwise")
+			return c.usage("a token's name must be one word")
+		case kind == "token":
+			rules, err = parseRules(name.value)
 		}
-		return nil
+		return err
 	})
 	return func(context.Context) error {
-		file := func(name string) string { return filepath.Join(*dir, name) }
-		if kind.value == "token" {
-			role, err := auth.ParseRole(name.value)
-			if err != nil {
-				return err
-			}
-			return c.addToken(file("tokens"), role, second.value)
+		if err := os.MkdirAll(cmp.Or(*dir, "."), 0o700); err != nil {
+			return err
 		}
-		if kind.value == "ca" {
+		file := func(name string) string { return filepath.Join(*dir, name) }
+		if kind == "token" {
+			return c.addToken(file("tokens"), rules, second.value)
+		}
+		if kind == "ca" {
 			issued, err := auth.NewAuthority("Tenure")
 			if err != nil {
 				return err
@@ -72,10 +81,10 @@ func prepareCert(c *call) action {
 		}
 		authority, err := readIssued(file("ca"))
 		if err != nil {
-			return fmt.Errorf("%w: 'tenure cert ca' makes the authority", err)
+			return fmt.Errorf("%w: create the CA with 'tenure cert ca'", err)
 		}
 		names := []string{name.value}
-		if kind.value == "node" {
+		if kind == "node" {
 			names = append(names, auth.DefaultNodeName)
 			if *nodeName != "" {
 				names[1] = *nodeName
@@ -83,20 +92,40 @@ func prepareCert(c *call) action {
 		} else if name.value == auth.DefaultNodeName || name.value == *nodeName {
 			return c.usage("a client named %s would be a node", name.value)
 		}
-		issued, err := authority.Issue(names...)
+		issued, err := authority.Issue(append(names, *sans...)...)
 		if err != nil {
 			return err
 		}
-		return c.writeIssued(issued, file(name.value))
+		return c.writeIssued(issued, file(fileName(name.value)))
 	}
 }
 
+// fileName returns a name for the files of a certificate that stays in their directory.
+var fileName = strings.NewReplacer("://", "_", "/", "_", `\`, "_").Replace
+
+// parseRules parses a non-empty list of ROLE or ROLE:PREFIX.
+func parseRules(text string) (rules []auth.Rule, err error) {
+	for _, item := range input.Split(text) {
+		rule, err := auth.ParseRule(item)
+		if err != nil {
+			return nil, err
+		}
+		rules = append(rules, rule)
+	}
+	if len(rules) == 0 {
+		return nil, invalid("role", strconv.Quote(text), "read, lease or admin")
+	}
+	// In a token file, the last role without a prefix wins.
+	slices.SortStableFunc(rules, func(a, b auth.Rule) int { return cmp.Compare(a.Role, b.Role) })
+	return rules, nil
+}
+
 func readIssued(base string) (auth.Issued, error) {
-	cert, err := os.ReadFile(base + ".crt")
+	cert, err := input.ReadFile(base + ".crt")
 	if err != nil {
 		return auth.Issued{}, err
 	}
-	key, err := os.ReadFile(base + ".key")
+	key, err := input.ReadFile(base + ".key")
 	return auth.Issued{Cert: cert, Key: key}, err
 }
 
@@ -133,8 +162,8 @@ func writeNew(path string, content []byte, mode os.FileMode) error {
 
 // addToken adds a token to a file that nodes read, and prints it: nobody can
 // read it anywhere later.
-func (c *call) addToken(path string, role auth.Role, name string) error {
-	token, line := auth.NewToken(role, name)
+func (c *call) addToken(path string, rules []auth.Rule, name string) error {
+	token, line := auth.NewTokenFor(name, rules...)
 	before, err := os.ReadFile(path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err

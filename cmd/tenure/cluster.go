@@ -15,12 +15,11 @@ import (
 
 var statusVerb = verb{
 	name:    "status",
-	summary: "show what a node knows of itself and the cluster",
+	summary: "show one node's view of the cluster",
 	help: `
-The first node at --addr that answers tells what it knows, without asking the
-others. LEADER is empty when it knows none: then no majority of the voters is
-up, or they are electing. A node that can't serve yet says what it WAITS FOR. Two
-nodes at the same applied index must have the same checksum.
+The first node in --addr that responds reports its own state. LEADER is empty
+during an election or without a quorum. WAITS FOR explains why a node is not
+ready. Nodes with the same applied index must have the same checksum.
 
   tenure status --addr 127.0.0.1:7401
 `,
@@ -65,8 +64,7 @@ var membersVerb = verb{
 	name:    "members",
 	summary: "list the cluster's nodes",
 	help: `
-A voter counts for the majority without which nothing is granted; a nonvoter
-only follows.
+Granting a key requires a majority of the voters. A nonvoter only replicates.
 `,
 	prepare: func(c *call) action { return asking(c.place(), (*httpapi.Client).Members, c.members) },
 }
@@ -92,18 +90,17 @@ func (c *call) members(members []httpapi.Member) error {
 
 var joinVerb = verb{
 	name:    "join",
-	summary: "let a node into the cluster",
+	summary: "add a node to the cluster",
 	help: `
-The node must have been started with 'tenure serve --join' and an empty data
-folder; ID and ADDR are its own --id and the address at which the others reach
-it. A node that is started with --join asks by itself, so this is for one that
-could not, or that nobody should have to ask.
+A node started with 'tenure serve --join' and an empty data directory joins
+automatically. Use this command if it cannot. ID and ADDR are the node's --id
+and its advertised address.
 
   tenure join n4 10.0.0.4:7400
 `,
 	prepare: func(c *call) action {
 		id, addr := c.operand("ID", nil), c.operand("ADDR", nil)
-		nonvoter := c.toggle("nonvoter", "let it follow without a vote")
+		nonvoter := c.toggle("nonvoter", "add it as a nonvoter")
 		return c.place().asks(func(ctx context.Context, client *httpapi.Client) error {
 			request := httpapi.JoinRequest{ID: id.value, Addr: input.TrimAddr(addr.value), Nonvoter: *nonvoter}
 			if err := client.Join(ctx, request); err != nil {
@@ -116,14 +113,13 @@ could not, or that nobody should have to ask.
 
 var removeVerb = verb{
 	name:    "remove",
-	summary: "take a node out of the cluster for good",
+	summary: "remove a node from the cluster permanently",
 	help: `
-The node stops, and its data is of no use any more. Under the same or another
-id it comes back only with an empty data folder, by joining. Removing a node
-that is down for good lets the others count majorities without it.
+The node stops and no longer counts towards the quorum. It can join again only
+with an empty data directory.
 
-An id that no member has is refused with exit code 2. If an earlier call got no
-answer, that refusal says that it was carried out.
+An unknown ID exits with 2. After an attempt that got no response, that means
+the node was removed.
 
   tenure remove n3
 `,
@@ -133,17 +129,17 @@ answer, that refusal says that it was carried out.
 			if err := client.Remove(ctx, id.value); err != nil {
 				return err
 			}
-			return c.did(named{ID: id.value}, "%s is no member any more", id.value)
+			return c.did(named{ID: id.value}, "%s was removed from the cluster", id.value)
 		})
 	},
 }
 
 var transferVerb = verb{
 	name:    "transfer",
-	summary: "hand leadership to another node",
+	summary: "transfer leadership to another node",
 	help: `
-Without ID the leader chooses a voter that is up to date. No lease is shortened
-or extended by it, and calls that arrive meanwhile wait.
+Without ID, the leader chooses an up-to-date voter. Leases are not affected, and
+requests wait until the transfer is complete.
 
   tenure transfer n2
 `,
@@ -153,7 +149,7 @@ or extended by it, and calls that arrive meanwhile wait.
 			if err := client.Transfer(ctx, id.value); err != nil {
 				return err
 			}
-			return c.did(named{ID: id.value}, "leadership was handed to %s", cmp.Or(id.value, "another node"))
+			return c.did(named{ID: id.value}, "leadership was transferred to %s", cmp.Or(id.value, "another node"))
 		})
 	},
 }
@@ -173,28 +169,33 @@ func (c *call) did(object any, format string, args ...any) error {
 
 var finalizeVerb = verb{
 	name:    "finalize",
-	summary: "let the cluster use what only the new version knows, after an upgrade",
+	summary: "enable the new format version after an upgrade",
 	help: `
-An upgrade takes three steps: exchange the program on one node after the other,
-look whether all is well, and finalize. Until then every node can go back to the
-old program; after it none can. It is refused while a member does not answer or
-runs an old program.
+Upgrade one node at a time, check the cluster, and then finalize. Nodes can be
+rolled back until then, but not afterwards. The command fails while a member is
+unreachable or runs an older version.
 `,
 	prepare: func(c *call) action {
-		return c.configure(func() httpapi.ClusterRequest { return httpapi.ClusterRequest{Finalize: true} }, "the cluster uses all that its version knows")
+		return c.configure(func() httpapi.ClusterRequest { return httpapi.ClusterRequest{Finalize: true} }, "the upgrade is finalized")
 	},
 }
 
 var clusterVerb = verb{
 	name:    "cluster",
-	summary: "change the cluster for all its nodes",
+	summary: "change cluster-wide settings",
 	help: `
-  tenure cluster --largest-ttl 1h   it never goes down again; take a backup after
-  tenure cluster --stores-known     after a restore: no store holds copies of keys that
-                                    the backup did not know, so what is forgotten can go
+--largest-ttl can only be raised. Take a backup afterwards.
+
+The forgotten floor is the forgotten epoch of every key without a record. While
+it is stopped, as in a new or restored cluster, a forgotten key keeps its record.
+--stores-known lets the floor move, so that such records are dropped. Use it only
+if no store holds data of a key without a record: that data would become dead.
+
+  tenure cluster --largest-ttl 1h
+  tenure cluster --stop-floor
 `,
 	prepare: func(c *call) action {
-		largest := c.duration("largest-ttl", "the longest TTL that the cluster grants from now on", -1, func(ttl time.Duration) error {
+		largest := c.duration("largest-ttl", "raise the largest TTL that the cluster grants", -1, func(ttl time.Duration) error {
 			return tenure.ValidateTTL(ttl, tenure.MaxTTL)
 		})
 		known := c.toggle("stores-known", "let the forgotten floor move; unsafe if a store has data of keys without a record")

@@ -18,23 +18,20 @@ import (
 
 	"example.com/tenure"
 	"example.com/tenure/auth"
+	"example.com/tenure/internal/input"
 	"example.com/tenure/node"
 )
 
 var devVerb = verb{
 	name:    "dev",
-	summary: "run a whole cluster in one process, to try things out",
+	summary: "run a local development cluster in one process",
 	help: `
-The nodes n1, n2, ... listen on consecutive ports. When they are ready the
-program says what to try; SIGINT (Ctrl-C) or SIGTERM stops them. With -o json it
-says one object with the nodes' addresses instead.
+The nodes n1, n2, ... listen on consecutive ports. When they are ready, the
+command prints commands to try or, with -o json, their addresses. SIGINT (Ctrl-C)
+or SIGTERM stops all of them.
 
-Data is temporary and removed at the end, unless --data names a folder. Started
-again with it, the cluster has the nodes, the ports and the leases that it had;
-as after every restart, a running lease gets its full TTL once more.
-
-It is a real cluster, as 'tenure serve' makes one of processes, but one whose
-nodes all go down together.
+Data is temporary unless --data is set. A restart with the same directory keeps
+the nodes, ports and leases, and each held lease gets a full TTL again.
 
   tenure dev
   tenure dev --nodes 5 --data ./cluster
@@ -46,22 +43,22 @@ nodes all go down together.
 const mostDevNodes = 9
 
 func prepareDev(c *call) action {
-	nodes := c.count("nodes", "how many (default 3)", 3, 1, mostDevNodes)
+	nodes := c.count("nodes", "number of nodes (default 3)", 3, 1, mostDevNodes)
 	listen := c.text(flagRow{name: "listen", value: "HOST:PORT",
-		usage: "of the first node, on loopback; with port 0 each takes a free one (default " + defaultAddr + ")"}, checkDevListen)
-	data := c.text(flagRow{name: "data", value: "DIR", usage: "keep the data there (default temporary)"}, func(dir string) error {
+		usage: "loopback address of the first node; port 0 picks free ports (default " + defaultAddr + ")"}, checkDevListen)
+	data := c.text(flagRow{name: "data", value: "DIR", usage: "data directory (default temporary)"}, func(dir string) error {
 		if dir == "" {
-			return invalid("data", `""`, "a folder")
+			return invalid("data", `""`, "a directory")
 		}
 		return nil
 	})
-	secure := c.toggle("tls", "with certificates, made in the data folder")
-	verbose := c.toggle("verbose", "log debugging details, not just warnings")
+	secure := c.toggle("tls", "use TLS, with certificates created in the data directory")
+	verbose := c.toggle("verbose", "log at debug level")
 	return func(ctx context.Context) error {
 		if *listen == "" {
 			*listen = defaultAddr
 		}
-		asked := devPlan{Nodes: *nodes, Listen: *listen}
+		asked := devPlan{Nodes: *nodes, Listen: input.TrimAddr(*listen)}
 		home, err := openDevHome(*data, asked, c.given)
 		if err != nil {
 			return c.devRefused(err)
@@ -85,6 +82,7 @@ func (c *call) devRefused(err error) error {
 }
 
 func checkDevListen(addr string) error {
+	addr = input.TrimAddr(addr)
 	if err := checkLoopback(addr, "a loopback address: dev is for this machine"); err != nil {
 		return err
 	}
@@ -149,11 +147,11 @@ func (c *call) greet(home *devHome) error {
 		return c.out.object(greeting{Addrs: home.plan.Addrs, Data: home.dir, Keeps: !home.temporary})
 	}
 	var text strings.Builder
-	fate := "is removed when it stops"
+	fate := "is then removed"
 	if !home.temporary {
 		fate = "stays in " + home.dir
 	}
-	fmt.Fprintf(&text, "%d nodes are ready at %s. Ctrl-C stops them; what they know %s.\nTry, in another terminal:\n\n",
+	fmt.Fprintf(&text, "%d nodes are ready at %s. Ctrl-C stops them; their data %s.\nTry, in another terminal:\n\n",
 		home.plan.Nodes, strings.Join(home.plan.Addrs, ", "), fate)
 	first := home.plan.Addrs[0]
 	if first != defaultAddr {
@@ -162,18 +160,19 @@ func (c *call) greet(home *devHome) error {
 	curl := "curl -s http://" + first
 	if home.tls != nil {
 		dir, _, client := home.devCertificates()
-		fmt.Fprintf(&text, "  export TENURE_TLS_CERT=%[1]s.crt TENURE_TLS_KEY=%[1]s.key TENURE_TLS_CA=%[2]s/ca.crt\n", client, dir)
+		fmt.Fprintf(&text, "  export TENURE_TLS_CERT=%[1]s.crt TENURE_TLS_KEY=%[1]s.key TENURE_TLS_CA=%[2]s/ca.crt\n", input.ShellQuote(client), input.ShellQuote(dir))
 		_, port, _ := net.SplitHostPort(first)
-		curl = fmt.Sprintf("curl -s --cert $TENURE_TLS_CERT --key $TENURE_TLS_KEY --cacert $TENURE_TLS_CA --connect-to ::%s https://%s:%s", first, auth.DefaultNodeName, port)
+		curl = fmt.Sprintf(`curl -s --cert "$TENURE_TLS_CERT" --key "$TENURE_TLS_KEY" --cacert "$TENURE_TLS_CA" --connect-to ::%s https://%s:%s`, first, auth.DefaultNodeName, port)
 	}
 	fmt.Fprintf(&text, `  tenure acquire tenant-1 --owner me --ttl 1m
   tenure get tenant-1
   tenure run tenant-2 -- sh -c 'echo "mine at epoch $TENURE_EPOCH"; sleep 60'
+  tenure history tenant-2
   tenure watch
   tenure status
   %s/v1/leases/tenant-1
 `, curl)
-	return c.out.text(text.String())
+	return c.out.text(input.EscapeLines(text.String()))
 }
 
 // A devCluster is the running nodes of a dev cluster.
@@ -360,13 +359,13 @@ func (h *devHome) read(asked devPlan, given func(flag string) bool) (found bool,
 	}
 	var kept devPlan
 	if err := json.Unmarshal(raw, &kept); err != nil || kept.Nodes < 1 || kept.Nodes != len(kept.Addrs) {
-		return false, fmt.Errorf("%s can't be read: restore it, or start with another folder", path)
+		return false, fmt.Errorf("%s can't be read: restore it, or start with another directory", path)
 	}
 	if given("nodes") && asked.Nodes != kept.Nodes {
-		return false, invalid("nodes", strconv.Itoa(asked.Nodes), fmt.Sprintf("%d, with which %s was made, or left out", kept.Nodes, h.dir))
+		return false, invalid("nodes", strconv.Itoa(asked.Nodes), fmt.Sprintf("%d, with which %s was created, or omitted", kept.Nodes, h.dir))
 	}
 	if given("listen") && asked.Listen != kept.Listen {
-		return false, invalid("listen", strconv.Quote(asked.Listen), fmt.Sprintf("%s, with which %s was made, or left out", kept.Listen, h.dir))
+		return false, invalid("listen", strconv.Quote(asked.Listen), fmt.Sprintf("%s, with which %s was created, or omitted", kept.Listen, h.dir))
 	}
 	h.plan = kept
 	return true, nil

@@ -27,7 +27,11 @@ import (
 // fakeNode answers the API with what a test says.
 func fakeNode(t *testing.T, answer http.HandlerFunc) (addr string) {
 	t.Helper()
-	server := httptest.NewServer(answer)
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path != "/readyz" {
+			answer(w, r)
+		}
+	}))
 	t.Cleanup(server.Close)
 	u, err := url.Parse(server.URL)
 	if err != nil {
@@ -75,6 +79,10 @@ func TestAcquireSendsWhatWasAsked(t *testing.T) {
 
 // An answer that leaves the outcome open gives the user what to find out with.
 func TestAcquireOfUnknownOutcome(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits for timeouts")
+	}
+	t.Parallel()
 	addr := fakeNode(t, func(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(http.StatusServiceUnavailable)
 		fmt.Fprint(w, `{"error":"unavailable","message":"m","reason":"leadership was lost","maybe_applied":true,"key":"a b"}`)
@@ -82,7 +90,7 @@ func TestAcquireOfUnknownOutcome(t *testing.T) {
 	args := []string{"acquire", "a b", "--owner", "it's me", "--request-id", "i1", "--timeout", "3s", "--addr", addr}
 	stdout, stderr, err := calls(args...)
 	want := `tenure acquire: "a b": unavailable (may have been applied): leadership was lost
-tenure acquire: call again with --request-id i1, which is safe, or give it back: tenure release 'a b' --owner 'it'\''s me' --request-id i1
+tenure acquire: retry with --request-id i1, which is safe, or release the key: tenure release --owner 'it'\''s me' --request-id i1 -- 'a b'
 `
 	if stdout != "" || stderr != want || exitCode(err) != exitUnavailable {
 		t.Errorf("exit code %d, stdout %q, stderr %s\nwant %s", exitCode(err), stdout, stderr, want)
@@ -246,7 +254,7 @@ func TestExitCode(t *testing.T) {
 		{&offsetError{unavailable, 0}, exitUnavailable},
 		{&offsetError{&commandError{code: exitLost, err: errors.New("fenced")}, 90}, 90 + exitLost},
 		{&offsetError{&commandError{code: 3}, 90}, 3},
-		{&offsetError{&commandError{code: 143, err: errors.New("a signal came before the key")}, 90}, 143},
+		{&offsetError{&commandError{code: 143, err: errors.New("a received the signal \"signal\" before the key was acquired")}, 90}, 143},
 		{errors.Join(&commandError{code: exitLost, err: errors.New("fenced")}, errors.New("more")), exitLost},
 	} {
 		if got := exitCode(c.err); got != c.code {

@@ -41,6 +41,14 @@ type flagRow struct {
 	required bool
 }
 
+func (r flagRow) syntax() string {
+	text := strings.TrimSpace(dashed(r.name) + " " + r.value)
+	if r.short != "" {
+		return dashed(r.short) + ", " + text
+	}
+	return text
+}
+
 // An operand is an argument that is not a flag.
 type operand struct {
 	name     string
@@ -108,7 +116,7 @@ func (f *flags) explain(err error) error {
 	}
 	text := err.Error()
 	for _, words := range []struct{ theirs, ours string }{
-		{"flag provided but not defined: -", "there is no flag %s"},
+		{"flag provided but not defined: -", "unknown flag %s"},
 		{"flag needs an argument: -", "%s needs a value"},
 	} {
 		if name, ok := strings.CutPrefix(text, words.theirs); ok {
@@ -148,7 +156,7 @@ func (f *flags) take(values []string) error {
 		}
 	}
 	if len(values) > 0 {
-		return f.usage("%q is one argument too many", values[0])
+		return f.usage("unexpected argument %q", values[0])
 	}
 	return nil
 }
@@ -224,7 +232,7 @@ func (f *flags) toggle(name, usage string) *bool {
 	f.add(flagRow{name: name, usage: usage}, func(text string) error {
 		parsed, err := strconv.ParseBool(strings.TrimSpace(text))
 		if err != nil {
-			return invalid(name, strconv.Quote(text), "left out, or true or false")
+			return invalid(name, strconv.Quote(text), "true or false")
 		}
 		*value = parsed
 		return nil
@@ -327,7 +335,7 @@ func (f *flags) format() *string {
 }
 
 func (f *flags) ttl() *time.Duration {
-	return f.duration("ttl", "time to live: the key is free that long after the last renewal, unless it is released", defaultTTL, func(ttl time.Duration) error {
+	return f.duration("ttl", "time to live, counted from the last acquire or renewal", defaultTTL, func(ttl time.Duration) error {
 		return tenure.ValidateTTL(ttl, tenure.MaxTTL)
 	})
 }
@@ -342,16 +350,18 @@ func (f *flags) wait() *time.Duration {
 }
 
 func (f *flags) timeout(what string) *time.Duration {
-	return f.duration("timeout", what, defaultTimeout, func(timeout time.Duration) error {
-		if timeout <= 0 || timeout > tenure.MaxWait {
-			return invalid("timeout", timeout.String(), fmt.Sprintf("more than 0s, at most %v", tenure.MaxWait))
-		}
-		return nil
-	})
+	return f.duration("timeout", what, defaultTimeout, checkTimeout)
+}
+
+func checkTimeout(timeout time.Duration) error {
+	if timeout <= 0 || timeout > tenure.MaxWait {
+		return invalid("timeout", timeout.String(), fmt.Sprintf("more than 0s, at most %v", tenure.MaxWait))
+	}
+	return nil
 }
 
 func (f *flags) owner() *string {
-	return f.text(flagRow{name: "owner", value: "O", required: true, usage: "who holds the tenure: one process incarnation of a replica, 1 to 256 bytes"}, tenure.ValidateOwner)
+	return f.text(flagRow{name: "owner", value: "O", required: true, usage: "owner name, unique per process, 1 to 256 bytes"}, tenure.ValidateOwner)
 }
 
 func (f *flags) requestID(usage string) *string {
@@ -361,7 +371,7 @@ func (f *flags) requestID(usage string) *string {
 // epoch declares the epoch of a tenure; it is 0 if it was left out.
 func (f *flags) epoch(required bool) *uint64 {
 	epoch := new(uint64)
-	f.add(flagRow{name: "epoch", value: "N", required: required, usage: "the tenure's epoch, as its acquire told"}, func(text string) error {
+	f.add(flagRow{name: "epoch", value: "N", required: required, usage: "the epoch that acquire returned"}, func(text string) error {
 		parsed, err := strconv.ParseUint(strings.TrimSpace(text), 10, 64)
 		if err != nil {
 			return invalid("epoch", strconv.Quote(text), fmt.Sprintf("from 1 to %d", uint64(tenure.MaxEpoch)))

@@ -218,7 +218,7 @@ type act func(ctx context.Context, conn net.Conn, hear func(said string))
 func attacks(t *testing.T) []*attack {
 	const (
 		hello    = "\x01tnr\x00\x21" + `{"Purpose":2,"ProtocolVersion":1}` // of the framed protocol
-		places   = "requests are under way on all 128 HTTP connections"    // an eighth of the files
+		places   = "all 128 HTTP connections"                              // an eighth of the files
 		waiting  = "64 watches, queued acquires and backups are under way over HTTP"
 		memory   = "have at most 32768 KiB together"
 		page     = "must be from 1 to 1000"

@@ -101,27 +101,24 @@ var acquireVerb = verb{
 	name:    "acquire",
 	summary: "acquire a key",
 	help: `
-The answer has the tenure's epoch: renew, release and forget want it, and what
-the owner writes should carry it (the fencing token).
+Prints the tenure's epoch. Pass it to renew, release and forget, and store it
+with every write as the fencing token.
 
-If another tenure has the key the answer is who has it, for how long, and the
-exit code is 3. With --wait the call waits in the queue instead, first come first
-served, and has the key in the moment in which it is free.
+If the key is held, the command names the owner and exits with 3. With --wait it
+joins a first-come, first-served queue instead.
 
-The owner must stop by itself before the key is free for others: TTL after the
-call was MADE, not after the answer came. 'tenure run' does all of that for a
-command.
+The owner must stop its work within the TTL, counted from when the request was
+sent, not from the response. 'tenure run' does this for a command.
 
-If no answer came (exit code 5) the key may have been acquired nevertheless.
-The message then has the request id: call again with it, which is always safe
-and finds the tenure that the first call made, or release by it.
+After exit code 5 the key may have been acquired. The message has the request
+ID: retry with it, which is always safe, or release by it.
 
   tenure acquire tenant-1 --owner replica-7/1 --ttl 30s
   tenure acquire tenant-1 --owner replica-8/1 --wait 1m -o json
 `,
 	prepare: func(c *call) action {
 		key, owner, ttl, wait := c.key(), c.owner(), c.ttl(), c.wait()
-		id := c.requestID("names this acquire: a call that is made again under the same id is the same acquire (default a random one)")
+		id := c.requestID("idempotency key: a retry with the same ID is the same acquire (default random)")
 		oneOff := c.oneOff()
 		where := c.place()
 		return func(ctx context.Context) error {
@@ -233,11 +230,11 @@ var renewVerb = verb{
 	name:    "renew",
 	summary: "renew a tenure",
 	help: `
-The key stays the owner's for another TTL. A TTL shorter than the tenure's
-leaves the tenure's as it is; the answer has the one that holds.
+Extends the tenure by its TTL. A renewal never shortens the TTL; the output has
+the effective one. An expired tenure can be renewed until another owner takes
+the key over.
 
-Exit code 4 is final: the tenure is over, and its owner must stop. A tenure
-whose TTL has passed can be renewed as long as nobody took the key over.
+Exit code 4 is final: the tenure is over, and its owner must stop.
 
   tenure renew tenant-1 --owner replica-7/1 --epoch 4 --ttl 30s
 `,
@@ -259,38 +256,36 @@ whose TTL has passed can be renewed as long as nobody took the key over.
 
 var releaseVerb = verb{
 	name:    "release",
-	summary: "end a tenure: the key is free at once",
+	summary: "end a tenure and free the key",
 	help: `
-Name the tenure by its epoch or, if its acquire never got an answer, by the
-request id of that acquire. Stop whatever serves the key first: the next owner
-may have it before this call returns.
+Identify the tenure by its epoch or, if acquire got no response, by its request
+ID. Stop all work on the key first: the next owner can start before this command
+returns. If a process is certainly dead, releasing its tenure saves the wait for
+its TTL. 'tenure get' shows the owner and the epoch.
 
-Releasing the tenure of a process that is dead for sure spares the others the
-wait for its TTL. 'tenure get' tells owner and epoch.
+--forget also declares the data of this and all earlier epochs dead. The key
+keeps a record while the forgotten floor is stopped, as it is in a new cluster.
+For a key that should leave no record, acquire it with --one-off.
 
-With --forget the copies that were written under this and all earlier epochs
-are given up, and a key that needs none leaves nothing behind in the cluster.
-
-Exit code 4: the tenure was over already. A release that got no answer (exit
-code 5) and is called again says so, too, if the first one was carried out. By
-a request id it says that no such tenure stands now: an acquire that is still on
-its way, through a node that stood still, may begin one, for one TTL.
+Exit code 4 means that the tenure was already over, which includes a retry of a
+release that succeeded. With --request-id it means that no such tenure exists
+now: a delayed acquire can still create one, for one TTL.
 
   tenure release tenant-1 --owner replica-7/1 --epoch 4
 `,
 	prepare: func(c *call) action {
 		key, owner, epoch := c.key(), c.owner(), c.epoch(false)
-		id := c.requestID("instead of --epoch: the request id of the acquire that made the tenure")
-		forget := c.toggle("forget", "forget the copies of this and all earlier epochs, too; needs --epoch")
+		id := c.requestID("request ID of the acquire, instead of --epoch")
+		forget := c.toggle("forget", "also declare the data of this and all earlier epochs dead; requires --epoch")
 		where := c.place()
 		c.afterwards(func() error {
 			switch {
 			case *epoch == 0 && *id == "":
 				return c.usage("--epoch N is missing (or --request-id ID)")
 			case *epoch != 0 && *id != "":
-				return c.usage("--epoch and --request-id name two tenures: give one of them")
+				return c.usage("--epoch and --request-id are mutually exclusive")
 			case *forget && *epoch == 0:
-				return c.usage("--forget needs --epoch N: copies are written under an epoch")
+				return c.usage("--forget needs --epoch N")
 			}
 			return nil
 		})
@@ -303,16 +298,15 @@ its way, through a node that stood still, may begin one, for one TTL.
 
 var forgetVerb = verb{
 	name:    "forget",
-	summary: "give up the durable copies of a key that is held",
+	summary: "declare the stored data of a held key dead",
 	help: `
-From now on copies written under the tenure's epoch and all earlier ones are
-dead: no later owner reads them. The tenure itself goes on; release it when you
-are done. Stop writing before the call: what is written after it is lost.
+No later owner reads data written under this or an earlier epoch. Stop writing
+first: later writes under this epoch are lost too. The tenure continues until it
+is released.
 
-Exit code 4: the tenure is over. A forget that got no answer (exit code 5) and
-is called again says so, too, if the tenure has ended meanwhile: the first one
-was carried out only if the key's forgotten epoch, which 'tenure get' shows
-(forgotten_at_epoch in JSON), is the tenure's or a later one.
+Exit code 4 means that the tenure is over. If an earlier attempt exited with 5,
+it succeeded only if the key's forgotten epoch, which 'tenure get' shows
+(forgotten_at_epoch in JSON), is at least the tenure's epoch.
 
   tenure forget tenant-1 --owner replica-7/1 --epoch 4
 `,
@@ -326,15 +320,14 @@ was carried out only if the key's forgotten epoch, which 'tenure get' shows
 
 var getVerb = verb{
 	name:    "get",
-	summary: "show who has a key",
+	summary: "show the owner of a key",
 	help: `
-The record is read from the cluster, not from one node's memory: what was
-acknowledged before the call is in it. STATE is held, free, or expired: the TTL
-has passed and anybody who asks gets the key, but its owner can still renew.
-Whether it is expired, and what REMAINING says, is the answering node's own
-judgement.
+The read is linearizable. STATE is held, free or expired. Anyone can acquire an
+expired key, and until then its owner can renew it. Expiry and REMAINING are
+measured on the clock of the responding node.
 
-A key that was never acquired is free at the epoch that it starts above.
+A key without a record is shown as free, with the epoch that its next tenure
+will exceed.
 
   tenure get tenant-1
 `,

@@ -72,13 +72,15 @@ func (c *call) setenv(name, value string) {
 func exec(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer, env []string) error {
 	c := &call{stdin: stdin, stdout: stdout, stderr: stderr, env: env, out: &output{stdout: stdout, stderr: stderr}}
 	if len(args) == 0 {
-		return c.out.fail(&usageError{text: "which verb?\n\n" + overview()})
+		return c.out.fail(&usageError{text: "no command given\n\n" + overview()})
 	}
 	args = verbFirst(args)
 	name, args := args[0], args[1:]
 	switch name {
 	case supervise.Verb:
 		return c.out.fail(runSupervisor(args, env))
+	case completeCommand:
+		return c.out.text(strings.Join(append(complete(args), ""), "\n"))
 	case "help", "-h", "-help", "--help":
 		return c.out.fail(c.help(args))
 	case "-version", "--version":
@@ -110,19 +112,19 @@ func (c *call) do(ctx context.Context, v verb, args []string) error {
 // verbs returns all verbs in the order of the overview.
 func verbs() []verb {
 	return []verb{
-		devVerb, serveVerb,
-		acquireVerb, renewVerb, releaseVerb, forgetVerb, getVerb, listVerb, watchVerb,
+		devVerb, serveVerb, initVerb,
+		acquireVerb, renewVerb, releaseVerb, forgetVerb, getVerb, listVerb, watchVerb, historyVerb,
 		runVerb,
 		fleetVerb,
 		statusVerb, membersVerb, joinVerb, removeVerb, transferVerb,
 		backupVerb, inspectVerb, restoreVerb,
-		certVerb, clusterVerb, finalizeVerb,
-		versionVerb,
+		certVerb, clusterVerb, pruneVerb, finalizeVerb,
+		completionVerb, versionVerb,
 	}
 }
 
 func noVerb(name string) error {
-	return &usageError{text: fmt.Sprintf("%q is no verb: see 'tenure help'", name)}
+	return &usageError{text: fmt.Sprintf("unknown command %q: see 'tenure help'", name)}
 }
 
 func lookupVerb(name string) (verb, bool) {
@@ -157,10 +159,7 @@ func takesWord(arg string) bool {
 	}
 	name := strings.TrimLeft(arg, "-")
 	for _, v := range verbs() {
-		c := &call{flags: newFlags(v.name), out: &output{}}
-		v.prepare(c)
-		c.format()
-		if f := c.set.Lookup(name); f != nil {
+		if f := declare(v).set.Lookup(name); f != nil {
 			b, ok := f.Value.(interface{ IsBoolFlag() bool })
 			return !ok || !b.IsBoolFlag()
 		}
@@ -177,23 +176,27 @@ func (c *call) help(args []string) error {
 	if !ok {
 		return noVerb(args[0])
 	}
-	c.flags = newFlags(v.name)
+	return c.out.text(declare(v).helpText(v))
+}
+
+// declare returns a call that has the flags and operands of a command, to inspect them.
+func declare(v verb) *call {
+	c := &call{flags: newFlags(v.name), out: &output{}}
 	v.prepare(c)
 	c.format()
-	return c.out.text(c.helpText(v))
+	return c
 }
 
 func overview() string {
 	var text strings.Builder
-	text.WriteString("tenure: a key has at most one owner at a time\n\nusage: tenure VERB [arguments]\n\n")
+	text.WriteString("tenure: a key has at most one owner at a time\n\nusage: tenure COMMAND [arguments]\n\n")
 	w := tabwriter.NewWriter(&text, 0, 0, 2, ' ', 0)
 	for _, v := range verbs() {
 		fmt.Fprintf(w, "  %s\t%s\n", v.name, v.summary)
 	}
 	_ = w.Flush() // a strings.Builder takes everything
 	text.WriteString(`
-'tenure help VERB' says more. To begin: 'tenure dev' starts a cluster on this
-machine and says what to try.
+Run 'tenure help COMMAND' for details, or 'tenure dev' to start a local cluster.
 
 exit codes: 0 done, 1 failed, 2 wrong usage, 3 held, 4 lost, 5 unavailable
 `)
@@ -204,10 +207,10 @@ exit codes: 0 done, 1 failed, 2 wrong usage, 3 held, 4 lost, 5 unavailable
 func (c *call) helpText(v verb) string {
 	var text strings.Builder
 	fmt.Fprintf(&text, "usage: %s\n\n%s\n\n%s", c.synopsis(), v.summary, strings.TrimLeft(v.help, "\n"))
-	text.WriteString("\nflags, which may stand anywhere before '--':\n")
+	text.WriteString("\nflags (anywhere before '--'):\n")
 	w := tabwriter.NewWriter(&text, 0, 0, 2, ' ', 0)
 	for _, row := range c.rows {
-		fmt.Fprintf(w, "  %s\t%s\n", strings.TrimSpace(dashed(row.name)+" "+row.value), row.usage)
+		fmt.Fprintf(w, "  %s\t%s\n", row.syntax(), row.usage)
 	}
 	_ = w.Flush() // a strings.Builder takes everything
 	return text.String()
@@ -289,7 +292,7 @@ type commandError struct {
 
 func (e *commandError) Error() string {
 	if e.err == nil {
-		return fmt.Sprintf("the command ended with exit code %d", e.code)
+		return fmt.Sprintf("the command exited with code %d", e.code)
 	}
 	return e.err.Error()
 }
@@ -339,7 +342,7 @@ func hint(err error) string {
 	}
 	var unavailable *tenure.UnavailableError
 	if errors.As(err, &unavailable) && !unavailable.MaybeApplied {
-		return "is --addr (or TENURE_ADDR) right, and are most of the nodes up? 'tenure status' asks one of them"
+		return "check --addr (or TENURE_ADDR) and that a majority of the nodes is up; see 'tenure status'"
 	}
 	return ""
 }
@@ -358,9 +361,9 @@ func tell(w io.Writer, verb string, err error) {
 
 var versionVerb = verb{
 	name:    "version",
-	summary: "show the program's version",
+	summary: "show the version of this binary",
 	help: `
-'tenure status' shows that of a node.
+'tenure status' shows the version of a node.
 `,
 	prepare: prepareVersion,
 }

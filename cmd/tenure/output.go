@@ -13,7 +13,8 @@ package main
 //   - An error is a line of its own that starts with 'tenure VERB:' and names
 //     the key, flag or node, the value and the bound. Where there is something
 //     to do about it, the next line says what.
-//   - No colour, no progress bars, no banners: the output is read in logs.
+//   - No colour and no banners: the output is read in logs. Progress appears only
+//     on a terminal.
 
 import (
 	"bytes"

@@ -15,55 +15,48 @@ var runVerb = verb{
 	name:    "run",
 	summary: "hold the lease of a key while a command runs",
 	help: `
-The command is started once the key is acquired, is stopped before anyone else
-can own the key, and the key is released when the command has ended. It has
-TENURE_KEY, TENURE_EPOCH, TENURE_OWNER and TENURE_ADDR in its environment; what it
-writes should carry the epoch.
+Acquires the key, starts the command, renews the lease, and releases the key when
+the command exits. The command is stopped before anyone else can own the key. It
+gets TENURE_KEY, TENURE_EPOCH, TENURE_OWNER and TENURE_ADDR, and should store the
+epoch with its writes. Linux only.
 
-If another tenure has the key the exit code is 3; with --wait the call stands in
-line first. The exit code is then the command's own, 128+n if signal n ended it,
-126 or 127 if it could not be started or found, and 4 if it was stopped, or asked
-to stop, since the lease was lost or not renewed in time. The message says what a
-command ended with that was asked: 0 may mean that it left off in order. Where the
-command may exit with 1 to 5 itself, --exit-offset 90 turns those of 'tenure run'
-into 91 (failed), 93 (held), 94 (lost) and 95 (unavailable).
+Exit codes: the command's own, 128+n after signal n, 126 or 127 if it cannot be
+started or found, and 3 if the key is held (see --wait). The code is 4 if the
+command was signalled because the lease was lost or not renewed in time; the
+message then has the command's own code. If the command uses 1 to 5 itself,
+--exit-offset 90 gives 91 (failed), 93 (held), 94 (lost) and 95 (unavailable).
 
-The lease is renewed in the background. Its fence, TTL minus margin after the
-newest renewal was SENT, is when the command must not run any more:
+Fencing: the fence is TTL minus margin after the last successful renewal was sent.
 
-  - 250 ms before the fence (less if that is more than a tenth of the TTL
-    without the margin) the command's process group and all that it started
-    gets SIGKILL, so that they are dead at the fence on a busy machine, too. At
-    once, if the store says that the tenure is over. The same happens if 'tenure
-    run' is killed, or stopped and not continued before. A second process,
-    'tenure supervise', sees to it, and releases the key then.
-  - A margin before that (less if the margin is a large part of the TTL) they get
-    SIGTERM, to end in order. What goes on is left alone if the lease is renewed
-    after all, and gets SIGTERM again the next time.
+  - 250 ms before the fence (at most a tenth of TTL minus margin), the command and
+    all its descendants get SIGKILL. They get it immediately if the cluster reports
+    the tenure lost. A second process, 'tenure supervise', kills them and releases
+    the key even if 'tenure run' is killed or suspended.
+  - One margin earlier (less if the margin is large), they get SIGTERM. If a
+    renewal then succeeds, processes that still run are left alone.
 
-The command has a process group of its own. SIGINT, SIGTERM, SIGHUP, SIGQUIT,
-SIGUSR1, SIGUSR2, SIGTSTP and SIGCONT are passed on to it. If standard input
-and output are the terminal, the group becomes the terminal's foreground group,
-so that Ctrl-C and Ctrl-Z go to the command. Ctrl-Z stops 'tenure run' with it,
-and a job that is not continued in time is killed. What the command
-leaves running when it ends gets SIGTERM, then SIGKILL, before the key is
-released: a daemon is not a command to run this way. In a pipeline the command
-gets the terminal when it reads from it.
+Signals: the command has its own process group. SIGINT, SIGTERM, SIGHUP, SIGQUIT,
+SIGUSR1, SIGUSR2, SIGTSTP and SIGCONT are forwarded. On a terminal it is the
+foreground group; in a pipeline it gets the terminal when it reads from it.
+Ctrl-Z also suspends 'tenure run', and a job that is not resumed in time is
+killed. Processes that outlive the command get SIGTERM and then SIGKILL before
+the key is released, so the command must not daemonize.
 
-What it can't do: a process that hangs in the kernel dies only when the kernel
-lets go of it, and the key is then not released but left to expire; what becomes
-another user (sudo, su, a setuid program) can't be killed by you: you are told, and
-'sudo tenure run ... -- CMD' works where 'tenure run ... -- sudo CMD' does not; a machine
-that is frozen as a whole, or on which nothing is run for longer than the margin
-and those 250 ms, may run the command for an instant when it thaws; if 'tenure run'
-and its supervisor are killed in one instant, what has left the command's process
-group since the last renewal lives on. Let the store
-that the command writes to check the epoch. It works on Linux only.
+Limits, which are why the command's store should check the epoch:
+
+  - A process that is stuck in the kernel cannot be killed. The key then expires
+    instead of being released.
+  - A process of another user (sudo, su, setuid) cannot be killed, and causes a
+    warning. Use 'sudo tenure run ... -- CMD', not 'tenure run ... -- sudo CMD'.
+  - After the machine pauses for longer than the margin plus 250 ms, the command
+    can run briefly.
+  - If 'tenure run' and its supervisor are killed together, processes that left
+    the process group since the last renewal survive.
 
   tenure run tenant-1 --ttl 30s --wait 10m -- ./server --port 8080
+  tenure run job-1042 --one-off -- ./job
 
-A shell script that must not run twice says so in its first line, and is then
-stopped like any command when its lease is lost:
+To keep a shell script from running twice, start it with:
 
   [ "$TENURE_KEY" = nightly ] || exec tenure run nightly -- "$0" "$@"
 `,
@@ -86,10 +79,10 @@ type run struct {
 
 func prepareRun(c *call) action {
 	key, ttl := c.key(), c.ttl()
-	margin := c.duration("margin", "how long before the store would admit anyone else the command is stopped (default a tenth of the TTL)", -1,
+	margin := c.duration("margin", "stop the command this long before the lease expires (default a tenth of the TTL)", -1,
 		func(time.Duration) error { return nil })
 	wait := c.wait()
-	forget := c.toggle("forget", "if the command ends with 0, forget the copies of this and all earlier epochs, too")
+	forget := c.toggle("forget", "if the command exits with 0, declare the key's data dead; see 'tenure help release'")
 	oneOff := c.oneOff()
 	offset := c.count("exit-offset", "add this to the exit codes 1 to 5 that are not the command's own (default 0)", 0, 0, mostOffset)
 	var argv []string

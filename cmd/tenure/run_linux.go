@@ -35,7 +35,7 @@ func runSupervisor(args []string, env []string) error {
 	if err == nil || exitCode(err) == exitLost {
 		return nil
 	}
-	return fmt.Errorf("tenure run was killed, and its key is free when its TTL has passed: %w", err)
+	return fmt.Errorf("tenure run was killed, and its key expires after its TTL: %w", err)
 }
 
 // do acquires the key, has the command run, and releases the key.
@@ -76,7 +76,7 @@ func (r *run) do(ctx context.Context) error {
 	}
 	r.end(lease, err == nil)
 	if closing := r.close(h); closing != nil {
-		r.out.note("%s is not known to be released; if it was not, it is free when its TTL has passed: %v", r.key, closing)
+		r.out.note("%s: the release was not confirmed; the key is free after its TTL at the latest: %v", r.key, closing)
 	}
 	return err
 }
@@ -117,7 +117,7 @@ func (r *run) acquire(ctx context.Context, h *holder.Holder, queued *queuedStore
 		defer close(caught)
 		select {
 		case sig := <-signals:
-			interrupted = &commandError{code: exitSignal + int(sig.(unix.Signal)), err: fmt.Errorf("%s: %v came before the key", r.key, sig)}
+			interrupted = &commandError{code: exitSignal + int(sig.(unix.Signal)), err: fmt.Errorf("%s: received the signal \"%v\" before the key was acquired", r.key, sig)}
 			cancel()
 		case <-ctx.Done():
 		}
@@ -150,7 +150,7 @@ func (r *run) end(lease *holder.Lease, done bool) {
 		release = lease.ReleaseForgotten
 	}
 	if err := release(ctx); err != nil {
-		r.out.note("%s is not known to be released; if it was not, it is free when its TTL has passed: %v", r.key, err)
+		r.out.note("%s: the release was not confirmed; the key is free after its TTL at the latest: %v", r.key, err)
 	}
 }
 
@@ -324,14 +324,14 @@ func (w *watch) heard(report supervise.Report) (over bool, err error) {
 	case supervise.Stopped:
 		w.heardStop(report.Signal)
 	case supervise.Immune:
-		w.out.note("%s: processes %s run as another user. They will NOT be stopped when the lease ends, and the next owner may run beside them: run 'sudo tenure run ...' instead of 'tenure run ... sudo'", w.key, report.Message)
+		w.out.note("%s: processes %s run as another user. They will NOT be stopped when the lease ends, and the next owner may run concurrently: run 'sudo tenure run ...' instead of 'tenure run ... sudo'", w.key, report.Message)
 	case supervise.Warned:
 		w.asked = true
 		w.out.note("%s: %s: the command was sent SIGTERM, and is killed in %v", w.key, w.overdue(), w.grace())
 	case supervise.Fenced:
 		w.fenced = true
 	case supervise.Left:
-		w.out.note("%s: the command has ended but left something running, which was sent SIGTERM", w.key)
+		w.out.note("%s: the command exited but left processes running, which were sent SIGTERM", w.key)
 	case supervise.Exited:
 		return true, w.ended(report.Code)
 	}
@@ -367,7 +367,7 @@ func (w *watch) ended(code int) error {
 	case w.fenced:
 		return &commandError{code: exitLost, err: fmt.Errorf("%s: %s: the command was stopped", w.key, w.overdue())}
 	case w.asked: // also if the lease was renewed then: a 0 may say that it left off in order
-		return &commandError{code: exitLost, err: fmt.Errorf("%s: %s: the command was sent SIGTERM, and ended with exit code %d", w.key, w.overdue(), code)}
+		return &commandError{code: exitLost, err: fmt.Errorf("%s: %s: the command was sent SIGTERM, and exited with code %d", w.key, w.overdue(), code)}
 	case code == 0:
 		return nil
 	}

@@ -7,7 +7,7 @@ import (
 	"errors"
 )
 
-var errLinuxOnly = errors.New("only on Linux can a command be stopped for sure, with all that it started: run it there")
+var errLinuxOnly = errors.New("only Linux is supported: other systems cannot reliably stop a command and its descendants")
 
 func (r *run) do(context.Context) error { return errLinuxOnly }
 

@@ -4,7 +4,10 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math"
 	"net"
+	"net/http"
+	"net/http/pprof"
 	"os"
 	"os/signal"
 	"slices"
@@ -17,6 +20,7 @@ import (
 
 	"example.com/tenure"
 	"example.com/tenure/auth"
+	"example.com/tenure/internal/history"
 	"example.com/tenure/internal/input"
 	"example.com/tenure/internal/logqueue"
 	"example.com/tenure/node"
@@ -26,20 +30,22 @@ var serveVerb = verb{
 	name:    "serve",
 	summary: "run one node of a cluster",
 	help: `
-Without a cluster yet, every node gets the same list of all nodes with --peers,
-and all of them must be up the first time. Later the list does not matter any
-more: a node that is started again goes on with what its data folder says. A
-node that comes later gets the same list, or --join with the address of any
-member. A node that lists itself alone lets nobody in.
+To create a cluster, start every node with the same --peers. All of them must be
+up the first time. After that, a node takes its membership from its data
+directory. Start an additional node with the same --peers, or with --join. A
+node that lists only itself admits no other node. In production, set
+--bootstrap manual and run 'tenure init' once.
 
-The node logs to standard error. On SIGINT or SIGTERM it hands leadership over
-and stops, which is not leaving: it is still a member. A second signal ends it
-at once, which is safe, too. When the node fails (its disk, its data, or it was
-removed from the cluster) the exit code is 1 and the last line says why.
+The node logs to standard error, in JSON with -o json. On SIGINT or SIGTERM it
+transfers leadership and stops, and remains a member. A second signal stops it
+immediately, which is also safe. If the node fails or was removed, the exit code
+is 1 and the last log line gives the cause.
 
-Without TLS nodes do what anybody who reaches their port asks of them. So they
-listen on loopback only, unless they get certificates ('tenure help cert' makes
-some), or a flag says that the network is trusted.
+Without TLS, anyone who can connect has every right, so the node listens only on
+loopback by default. See 'tenure help cert'.
+
+A flag that is not given is read from TENURE_SERVE_<FLAG>, for example
+TENURE_SERVE_LARGEST_TTL. Admins can fetch Go profiles from /debug/pprof/.
 
   tenure serve --id n1 --data /var/lib/tenure --listen 127.0.0.1:7400 \
       --peers n1=127.0.0.1:7400,n2=127.0.0.1:7401,n3=127.0.0.1:7402
@@ -54,27 +60,36 @@ const beyondLoopback = "insecure-listen-beyond-loopback"
 func prepareServe(c *call) action {
 	cfg := &node.Config{}
 	c.variable = c.serveVariable
-	id := c.text(flagRow{name: "id", value: "ID", required: true, usage: "the node's name, unique in the cluster"}, nil)
-	data := c.text(flagRow{name: "data", value: "DIR", required: true, usage: "the folder of this node's data, made if it does not exist"}, nil)
-	listen := c.text(flagRow{name: "listen", value: "HOST:PORT", required: true, usage: "the node's one port"}, nil)
-	advertise := c.text(flagRow{name: "advertise", value: "HOST:PORT", usage: "where others reach the node (default as --listen, or as in --peers)"}, nil)
+	id := c.text(flagRow{name: "id", value: "ID", required: true, usage: "node ID, unique in the cluster"}, nil)
+	data := c.text(flagRow{name: "data", value: "DIR", required: true, usage: "data directory, created if missing"}, nil)
+	listen := c.text(flagRow{name: "listen", value: "HOST:PORT", required: true, usage: "address to listen on for Raft, clients and HTTP"}, nil)
+	advertise := c.text(flagRow{name: "advertise", value: "HOST:PORT", usage: "address at which others reach the node (default from --listen or --peers)"}, nil)
 	peers := c.list(flagRow{name: "peers", value: "ID=HOST:PORT,...", usage: "the initial members, identical on every node"})
 	join := c.list(flagRow{name: "join", value: "HOST:PORT,...", usage: "members of an existing cluster to join"})
-	nonvoter := c.toggle("nonvoter", "join without a vote")
-	largest := c.duration("largest-ttl", "the longest TTL that the cluster grants; counts at the bootstrap, and 'tenure cluster' raises it", tenure.DefaultLargestTTL, func(ttl time.Duration) error {
+	c.bootstrapFlags(cfg)
+	nonvoter := c.toggle("nonvoter", "join as a nonvoter")
+	largest := c.duration("largest-ttl", "largest TTL of a new cluster; raise it later with 'tenure cluster'", tenure.DefaultLargestTTL, func(ttl time.Duration) error {
 		return tenure.ValidateTTL(ttl, tenure.MaxTTL)
 	})
-	election := c.duration("election-timeout", "how long a follower goes without its leader before it seeks election; the same on all nodes", node.DefaultElectionTimeout, func(d time.Duration) error {
+	election := c.duration("election-timeout", "time without a leader before an election starts, identical on every node", node.DefaultElectionTimeout, func(d time.Duration) error {
 		if d < node.MinElectionTimeout || d > node.MaxElectionTimeout {
 			return invalid("election-timeout", d.String(), fmt.Sprintf("from %v to %v", node.MinElectionTimeout, node.MaxElectionTimeout))
 		}
 		return nil
 	})
+	historyMiB := c.count("history-mib", fmt.Sprintf("disk space for key history in MiB; 0 disables it (default %d)", history.DefaultBytes>>20), history.DefaultBytes>>20, 0, 1<<14)
+	hosts := c.list(flagRow{name: "http-host", value: "NAME,...", usage: "additional Host headers to accept from a reverse proxy on this machine"})
 	secure := c.serverTLS()
-	proxied := c.toggle("proxied", "the nodes' addresses are those of proxies that may refuse while a node works: wait for the election timeout even then")
-	insecure := c.toggle(beyondLoopback, "listen in plain text where other machines can connect: whoever can, can do everything")
-	verbose := c.toggle("verbose", "log debugging details, too")
-	c.duration("disk-timeout", "deprecated; has no effect", -1, func(time.Duration) error { return nil })
+	proxied := c.toggle("proxied", "nodes are behind proxies: do not treat a refused connection as a dead leader")
+	insecure := c.toggle(beyondLoopback, "listen in plain text on any address; anyone who connects has every right")
+	verbose := c.toggle("verbose", "log at debug level")
+	disk := c.duration("disk-timeout", "stop the node if a disk operation takes longer; 0 is no limit", 0, func(d time.Duration) error {
+		if d != 0 && d < node.MinDiskTimeout {
+			return invalid("disk-timeout", d.String(), fmt.Sprintf("0, or at least %v", node.MinDiskTimeout))
+		}
+		return nil
+	})
+	maxKeys := c.count("max-keys", "key quota; -1 disables it (default derived from the memory limit)", 0, -1, math.MaxInt32)
 	c.afterwards(func() error {
 		badScheme := cmp.Or(c.checkScheme("--listen", *listen, secure), c.checkScheme("--advertise", *advertise, secure),
 			c.checkScheme("--peers", peers.String(), secure), c.checkScheme("--join", join.String(), secure))
@@ -89,9 +104,9 @@ func prepareServe(c *call) action {
 		case len(*peers) == 0 && len(*join) == 0:
 			return c.usage("--peers ID=HOST:PORT,... or --join HOST:PORT is missing")
 		case len(*peers) > 0 && len(*join) > 0:
-			return c.usage("--peers and --join exclude each other: a node either bootstraps a cluster or joins one")
+			return c.usage("--peers and --join are mutually exclusive: a node either bootstraps a cluster or joins one")
 		case !*insecure && secure.Credentials == nil:
-			return c.refuse("--listen", checkLoopback(*listen, "a loopback address, since without --tls-cert, --tls-key and --tls-ca nodes talk in plain text; or say --"+beyondLoopback))
+			return c.refuse("--listen", checkLoopback(*listen, "a loopback address without TLS: set --tls-cert, --tls-key and --tls-ca, or --"+beyondLoopback))
 		}
 		return nil
 	})
@@ -99,13 +114,12 @@ func prepareServe(c *call) action {
 		cfg.ID, cfg.Dir, cfg.Listen, cfg.Advertise = *id, *data, *listen, *advertise
 		cfg.Nonvoter, cfg.LargestTTL = *nonvoter, *largest
 		cfg.ElectionTimeout, cfg.Proxied = *election, *proxied
+		cfg.HistoryBytes, cfg.HTTPHosts, cfg.Debug = cmp.Or(int64(*historyMiB)<<20, -1), *hosts, profiles()
+		cfg.DiskTimeout, cfg.MaxKeys = *disk, *maxKeys
 		cfg.TLS = orNil(secure)
 		log := logqueue.New(c.logger(hclog.Info, *verbose)) // a full pipe must not keep it from stopping
 		defer log.Flush(time.Second)
 		cfg.Logger = log
-		if c.given("disk-timeout") {
-			log.Warn("--disk-timeout is deprecated and has no effect")
-		}
 		if files, ok := secure.Credentials.(*auth.FileSet); ok {
 			files.Warn = func(err error) { log.Warn("certificates", "error", err) }
 		}
@@ -114,6 +128,14 @@ func prepareServe(c *call) action {
 		}
 		return serve(ctx, *cfg)
 	}
+}
+
+func profiles() http.Handler {
+	mux := http.NewServeMux()
+	mux.HandleFunc("/debug/pprof/", pprof.Index)
+	mux.HandleFunc("/debug/pprof/profile", pprof.Profile)
+	mux.HandleFunc("/debug/pprof/trace", pprof.Trace)
+	return mux
 }
 
 // serve runs a node until it fails or a signal comes.
@@ -134,7 +156,7 @@ func serve(ctx context.Context, cfg node.Config) error {
 	case <-n.Done():
 		return fmt.Errorf("node %s stopped: %w", cfg.ID, n.Err())
 	case <-ctx.Done():
-		cfg.Logger.Info("stopping; a second signal ends the process at once")
+		cfg.Logger.Info("stopping; a second signal stops the process immediately")
 		return n.Close()
 	}
 }

@@ -14,9 +14,9 @@ import (
 // The flags of TLS, which nodes and clients share. Each can be left to a variable
 // of the environment, so that a shell has to say it once.
 var tlsFiles = [3]struct{ name, variable, usage string }{
-	{"tls-cert", "TENURE_TLS_CERT", "the certificate to show, in PEM"},
-	{"tls-key", "TENURE_TLS_KEY", "its key"},
-	{"tls-ca", "TENURE_TLS_CA", "the authorities to believe"},
+	{"tls-cert", "TENURE_TLS_CERT", "certificate (PEM)"},
+	{"tls-key", "TENURE_TLS_KEY", "private key (PEM)"},
+	{"tls-ca", "TENURE_TLS_CA", "trusted CA certificates (PEM)"},
 }
 
 // nodeNameVariable is the environment's variable for --tls-node-name.
@@ -34,7 +34,7 @@ func (c *call) tlsOrToken(token *string) *auth.TLS {
 	for i, file := range tlsFiles {
 		files[i] = c.text(flagRow{name: file.name, value: "FILE", usage: fmt.Sprintf("%s (default $%s)", file.usage, file.variable)}, nil)
 	}
-	name := c.text(flagRow{name: "tls-node-name", value: "NAME", usage: "what the certificates of nodes have (default $" + nodeNameVariable + ", or " + auth.DefaultNodeName + ")"}, nil)
+	name := c.text(flagRow{name: "tls-node-name", value: "NAME", usage: "name that identifies node certificates (default $" + nodeNameVariable + ", or " + auth.DefaultNodeName + ")"}, nil)
 	c.afterwards(func() error {
 		var missing []string
 		for i, file := range tlsFiles {
@@ -61,7 +61,7 @@ func (c *call) tlsOrToken(token *string) *auth.TLS {
 			return err
 		}
 		if len(missing) > 0 {
-			return c.usage("TLS takes all three files: %s missing", strings.Join(missing, " and "))
+			return c.usage("TLS requires all three files: %s missing", strings.Join(missing, " and "))
 		}
 		set, err := auth.Files(*files[0], *files[1], *files[2])
 		if err != nil {
@@ -130,12 +130,12 @@ func (c *call) serverTLS() *auth.TLS {
 	out := c.tls()
 	c.add(flagRow{name: "allow", value: "ROLE[:PREFIX]=NAME,...", usage: "grant read, lease or admin to a certificate name, optionally for a key prefix; repeatable"},
 		func(text string) error { return addAllowed(out, text) })
-	tokens := c.text(flagRow{name: "tokens", value: "FILE", usage: "tokens for HTTP requests, as 'tenure cert token' writes them"}, nil)
-	migrate := c.toggle("tls-migrate", "take and dial plain text, too: for the first of two rolling restarts only")
+	tokens := c.text(flagRow{name: "tokens", value: "FILE", usage: "API token file, as written by 'tenure cert token'"}, nil)
+	migrate := c.toggle("tls-migrate", "also accept and dial plain text; only while migrating to TLS")
 	c.afterwards(func() (err error) {
 		if out.Credentials == nil {
 			if c.given("allow") || *tokens != "" || *migrate {
-				return c.usage("--allow, --tokens and --tls-migrate go with --tls-cert, --tls-key and --tls-ca")
+				return c.usage("--allow, --tokens and --tls-migrate require --tls-cert, --tls-key and --tls-ca")
 			}
 			return nil
 		}

@@ -11,27 +11,26 @@ import (
 
 var watchVerb = verb{
 	name:    "watch",
-	summary: "print changes of who has which key as they happen",
+	summary: "print ownership changes as they happen",
 	help: `
-With KEY the changes of that key, with --prefix those of all keys that start
-with it, else all. A change is granted, released or forgotten; a renewal and the
-passing of a TTL are none. INDEX is the Raft log's.
+Watches KEY, a prefix, or all keys. The events are granted, released and
+forgotten. Renewals and expiry are not events. INDEX is the Raft log index. For
+times and causes, see 'tenure history'.
 
-It goes on until SIGINT (Ctrl-C) or SIGTERM, which is exit code 0. If its node
-goes away it goes on with the next one at --addr. When changes were lost on the
-way it says 'missed': look at the state again, with 'tenure list'. When it has
-begun it says so on standard error, with -o json as well: no change after that
-is overlooked.
+The command prints "watching" on standard error, also with -o json, and reports
+every change after that. If its node fails, it resumes at another one in --addr.
+The event "missed" means that changes were lost: read the state again with
+'tenure list'. SIGINT and SIGTERM stop it with exit code 0.
 
   tenure watch --prefix tenant-
 `,
 	prepare: func(c *call) action {
 		key := c.option("KEY", tenure.ValidateKey)
-		prefix := c.text(flagRow{name: "prefix", value: "P", usage: "only keys that start with this"}, nil)
+		prefix := c.text(flagRow{name: "prefix", value: "P", usage: "only keys with this prefix"}, nil)
 		where := c.address()
 		c.afterwards(func() error {
 			if key.given && c.given("prefix") {
-				return c.usage("KEY and --prefix exclude each other")
+				return c.usage("KEY and --prefix are mutually exclusive")
 			}
 			return nil
 		})

@@ -178,7 +178,7 @@ func (s *supervisor) end() error {
 	ctx, cancel := context.WithTimeout(context.Background(), complainAfter)
 	defer cancel()
 	if err := s.family.kill(ctx); err != nil {
-		fmt.Fprintf(os.Stderr, "tenure run: it was killed, and the next owner may start beside its command: %v\n", err)
+		fmt.Fprintf(os.Stderr, "tenure run: it was killed, and the next owner may start while its command still runs: %v\n", err)
 		if err := s.family.kill(context.Background()); err != nil {
 			return err
 		}
