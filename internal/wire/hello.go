@@ -120,8 +120,8 @@ func readHello(from io.Reader) (Hello, *Refused, error) {
 	if _, err := io.ReadFull(from, body); err != nil {
 		return Hello{}, nil, err
 	}
-	if isLegacyHello(body) {
-		return Hello{}, nil, ErrLegacyHello
+	if err := checkLegacyHello(body); err != nil {
+		return Hello{}, nil, err
 	}
 	var g greeting
 	if err := DecodeMessage(body, &g); err != nil {

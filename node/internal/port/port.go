@@ -278,7 +278,7 @@ func (p *Port) greet(c *conn) {
 	peer, err := wire.ReadHello(c)
 	if errors.Is(err, wire.ErrLegacyHello) {
 		p.config.Logger.Warn("refused a connection", "from", c.RemoteAddr(), "error", err)
-		_ = wire.RefuseLegacy(c, p.self(wire.PurposeAPI).NodeID)
+		_ = wire.RefuseLegacy(c, err, p.self(wire.PurposeAPI).NodeID)
 	}
 	if err != nil {
 		p.config.Logger.Debug("no hello", "from", c.RemoteAddr(), "error", err)
