@@ -1,4 +1,5 @@
-# Alerts for Prometheus. The job that scrapes the nodes is called tenure.
+# Prometheus alert rules. They expect the job that scrapes the nodes to be named "tenure".
+# Test with: promtool test rules alerts*_test.yaml
 groups:
   - name: tenure
     rules:
@@ -7,57 +8,117 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} can't serve"
-          todo: Its page, at /, and 'tenure status' say what it waits for. The others go on while a majority is up.
+          summary: "{{ $labels.instance }} cannot serve"
+          todo: "Its status page and 'tenure status' show what it is waiting for. The cluster works while a majority is up."
+      # A node that is down has no series, and service discovery may drop its target too.
       - alert: TenureNoLeader
-        expr: max by (job) (tenure_has_leader) == 0
+        expr: |
+          max by (job) (tenure_has_leader) == 0
+          or max by (job) (up{job="tenure"}) == 0
+          or (absent(up{job="tenure"}) unless on () tenure_has_leader)
         for: 15s
         labels: {severity: critical}
         annotations:
-          summary: No node knows a leader, so nothing is granted and leases run out
-          todo: Bring a majority of the nodes back. Where their data is lost, see 'The quorum is lost' in docs/operating.md.
+          summary: "No reachable node has a leader, so leases cannot be granted or renewed"
+          todo: "Restart a majority of the nodes. If their data is lost, see docs/operations/troubleshooting.md."
       - alert: TenureNoNodeMayFail
         expr: max by (job) (tenure_voters_reachable) <= floor(max by (job) (tenure_voters) / 2) + 1 and max by (job) (tenure_voters) > 2
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: One more node that fails stops the cluster
-          todo: Bring the unreachable node back, or start another one in its place.
+          summary: "One more node failure stops the cluster"
+          todo: "Restart or replace the unreachable node."
       - alert: TenureUnsettled
         expr: changes(tenure_term[10m]) > 4
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} saw {{ $value }} elections in ten minutes"
-          todo: Look at tenure_disk_write_seconds and tenure_peer_round_trip_seconds, and whether the hosts have processor time left.
+          summary: "{{ $labels.instance }} saw {{ $value }} elections in 10 minutes"
+          todo: "Check tenure_disk_write_seconds, tenure_peer_round_trip_seconds and CPU usage."
       - alert: TenureDiskSlow
         expr: rate(tenure_disk_write_seconds_sum[5m]) / rate(tenure_disk_write_seconds_count[5m]) > 0.1 or tenure_disk_stalled == 1
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: A write to the log of {{ $labels.instance }} takes longer than 100 ms
-          todo: Every grant waits for it. Give the node a disk of its own, or one that syncs faster.
+          summary: "Log writes on {{ $labels.instance }} take longer than 100 ms"
+          todo: "Every grant waits for the disk. Give the node a dedicated or faster disk."
+      # A follower's own commit index ends with its log. The second condition ignores
+      # differences that come from scraping the nodes at different times.
       - alert: TenureBehind
-        expr: tenure_commit_index - tenure_applied_index > 10000
+        expr: |
+          max by (job) (tenure_commit_index) - on (job) group_right () tenure_applied_index > 10000
+          and on (job, instance) (
+            max by (job) (min_over_time(tenure_commit_index[2m])) > on (job) group_right () tenure_applied_index
+          )
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is {{ $value }} entries behind"
-          todo: It answers lookups from an old state. Look at its processor and its disk.
+          todo: "Its lookups return stale data. Check its CPU, disk and network."
+      # Less than 14 days and less than a quarter of the lifetime remain.
       - alert: TenureCertificateEnds
-        expr: tenure_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        expr: |
+          tenure_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+          unless tenure_certificate_expiry_timestamp_seconds - time()
+            > (tenure_certificate_expiry_timestamp_seconds - tenure_certificate_start_timestamp_seconds) / 4
         labels: {severity: warning}
         annotations:
-          summary: The certificate of {{ $labels.instance }} ends in {{ $value | humanizeDuration }}
-          todo: Put a new one in the place of its files. No restart is needed.
+          summary: "A certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
+          todo: "Replace the certificate files. Restart the node if it reads copies, as with systemd's LoadCredential."
+      # A restart resets the metric to 0. The alert needs a backup within the retained data.
       - alert: TenureNoBackup
-        expr: time() - max by (job) (tenure_last_backup_timestamp_seconds > 0) > 2 * 86400
+        expr: time() - max by (job) (max_over_time(tenure_last_backup_timestamp_seconds[30d]) > 0) > 2 * 86400
         labels: {severity: warning}
         annotations:
-          summary: The last backup is {{ $value | humanizeDuration }} old
-          todo: See why 'tenure backup' does not run or fails.
+          summary: "The last backup is {{ $value | humanizeDuration }} old"
+          todo: "Check the job that runs 'tenure backup'."
+      - alert: TenureKeyQuotaNearlyFull
+        expr: max by (job) (tenure_keys / (tenure_key_quota > 0)) > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the key quota is used"
+          todo: "Run 'tenure prune' or raise --max-keys. See docs/operations/quota.md."
       - alert: TenureLeaseNearlyLost
         expr: min_over_time(tenure_holder_least_ttl_left_ratio[5m]) < 0.2 or increase(tenure_holder_lost_total[5m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: A holder in {{ $labels.instance }} renewed at the last moment, or lost a lease
-          todo: Look at the latency of the nodes, and whether the holder's host has processor time left. A longer TTL gives more room.
+          summary: "A holder in {{ $labels.instance }} renewed late or lost a lease"
+          todo: "Check the nodes' latency and the holder's CPU usage, or increase the TTL."
+  - name: tenure-fleet
+    rules:
+      - alert: TenureFleetTenantsUnserved
+        expr: max by (job, fleet) (tenure_fleet_tenants_unserved) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "No replica serves {{ $value }} tenants of {{ $labels.fleet }}"
+          todo: "'tenure fleet' lists them. Check the replicas' logs for errors from Open."
+      - alert: TenureFleetTenantQuarantined
+        expr: max by (job, fleet) (max_over_time(tenure_fleet_tenants_quarantined[5m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} tenants of {{ $labels.fleet }} are quarantined for crashing replicas"
+          todo: "'tenure fleet' lists them. Fix the crash, then release them."
+      - alert: TenureFleetReplicaUnreachable
+        expr: max by (job, fleet) (tenure_fleet_replicas_unreachable) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} replicas of {{ $labels.fleet }} are unreachable for their peers"
+          todo: "Check each replica's listener, its Config.Addr and the network."
+      - alert: TenureFleetForwardingFails
+        expr: |
+          sum by (job, fleet, instance) (rate(tenure_fleet_forward_failures_total{reason!="moved"}[2m]))
+          / sum by (job, fleet, instance) (rate(tenure_fleet_forwards_total[2m])) > 0.05
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} fails {{ $value | humanizePercentage }} of its attempts to forward"
+          todo: "Its log has the cause under 'cannot forward a request'. See docs/guides/forwarding.md."
+      - alert: TenureFleetFull
+        expr: sum by (job, fleet) (rate(tenure_fleet_refusals_total{reason="full"}[5m])) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.fleet }} has no capacity to wake tenants"
+          todo: "Add replicas or raise MaxOpen."

@@ -18,6 +18,7 @@ import (
 	"testing"
 	"time"
 
+	"example.com/tenure/internal/fleet/stats"
 	"example.com/tenure/internal/freeport"
 )
 
@@ -48,6 +49,11 @@ tenure_refused_connections_total{reason="busy"} 0
 tenure_holder_resumed_total 0
 tenure_holder_least_ttl_left_ratio 0.6
 tenure_holder_lost_total 0
+tenure_keys 10
+tenure_key_quota 100
+tenure_commit_duration_seconds_bucket{le="+Inf"} 1
+tenure_disk_write_duration_seconds_bucket{le="+Inf"} 1
+tenure_peer_round_trip_duration_seconds_bucket{le="+Inf"} 1
 `
 
 var troubles = map[string]string{
@@ -60,15 +66,19 @@ var troubles = map[string]string{
 	"TenureCertificateEnds": "tenure_certificate_expiry_timestamp_seconds 1.7e9",
 	"TenureNoBackup":        "tenure_last_backup_timestamp_seconds 1.7e9",
 	"TenureLeaseNearlyLost": "tenure_holder_least_ttl_left_ratio 0.1",
+
+	"TenureKeyQuotaNearlyFull":      "tenure_keys 81",
+	"TenureFleetTenantsUnserved":    `tenure_fleet_tenants_unserved{fleet="f"} 1`,
+	"TenureFleetTenantQuarantined":  `tenure_fleet_tenants_quarantined{fleet="f"} 1`,
+	"TenureFleetReplicaUnreachable": `tenure_fleet_replicas_unreachable{fleet="f"} 1`,
+	"TenureFleetForwardingFails":    `tenure_fleet_forward_failures_total{fleet="f",reason="identity"} %d`,
+	"TenureFleetFull":               `tenure_fleet_refusals_total{fleet="f",reason="full"} %d`,
 }
 
 // Each alert fires in a real Prometheus at what it is for, and none does at
 // nothing. Only how long a trouble must last is shortened.
 func TestAlerts(t *testing.T) {
-	program, err := exec.LookPath("prometheus")
-	if err != nil {
-		t.Skip("no prometheus on this machine's PATH")
-	}
+	program := prometheusTool(t, "prometheus")
 	rules, err := os.ReadFile("alerts.yaml")
 	if err != nil {
 		t.Fatal(err)
@@ -78,11 +88,16 @@ func TestAlerts(t *testing.T) {
 		t.Errorf("%d alerts, and troubles for %d", len(names), len(troubles))
 	}
 
+	var fleet strings.Builder
+	if err := new(stats.Fleet).Write(&fleet, "f", stats.Gauges{}); err != nil {
+		t.Fatal(err)
+	}
+	healthy := healthy + fleet.String()
 	term := new(atomic.Int64)
 	targets := map[string]string{"healthy": healthy}
 	for name, line := range troubles {
 		metric, _, _ := strings.Cut(line, " ")
-		targets[name] = regexp.MustCompile(`(?m)^`+metric+` .*$`).ReplaceAllString(healthy, line)
+		targets[name] = regexp.MustCompile(`(?m)^`+regexp.QuoteMeta(metric)+` .*$`).ReplaceAllString(healthy, line)
 	}
 	var jobs strings.Builder
 	for name, text := range targets {
@@ -141,6 +156,34 @@ func TestAlerts(t *testing.T) {
 	}
 }
 
+func prometheusTool(t *testing.T, name string) string {
+	if testing.Short() {
+		t.Skip("runs Prometheus")
+	}
+	program, err := exec.LookPath(name)
+	if err != nil {
+		t.Skipf("%s is not in PATH", name)
+	}
+	return program
+}
+
+func TestAlertScenarios(t *testing.T) {
+	if out, err := exec.Command(prometheusTool(t, "promtool"), "test", "rules", "alerts_test.yaml", "alerts_backup_test.yaml").CombinedOutput(); err != nil {
+		t.Errorf("%v\n%s", err, out)
+	}
+}
+
+// A stat panel with a range query keeps showing the last value of a node that is down.
+func TestStatPanelsAreInstant(t *testing.T) {
+	for _, panel := range readPanels(t) {
+		for _, target := range panel.Targets {
+			if panel.Type == "stat" && !target.Instant {
+				t.Errorf("panel %q has a range query", panel.Title)
+			}
+		}
+	}
+}
+
 // The alerts and the dashboard ask for figures that nodes and holders have.
 func TestFiguresExist(t *testing.T) {
 	read := func(paths ...string) (text string) {
@@ -153,10 +196,10 @@ func TestFiguresExist(t *testing.T) {
 		}
 		return text
 	}
-	sources := read("../node/metrics.go", "../holder/metrics.go")
+	sources := read("../docs/reference/metrics.md") // generated from the code
 	for _, name := range regexp.MustCompile(`\btenure_\w+`).FindAllString(read("alerts.yaml", "dashboard.json")+healthy, -1) {
-		name = strings.TrimSuffix(strings.TrimSuffix(name, "_sum"), "_count")
-		if !strings.Contains(sources, `"`+name+`"`) {
+		name = regexp.MustCompile(`_(sum|count|bucket)$`).ReplaceAllString(name, "")
+		if !strings.Contains(sources, "`"+name+"`") {
 			t.Errorf("nothing has the figure %s", name)
 		}
 	}
@@ -189,25 +232,33 @@ func firingAt(addr string) map[string]map[string]bool {
 	return firing
 }
 
-// runQueries runs each query of the dashboard, which must have a result.
-func runQueries(t *testing.T, addr string) {
+type dashboardPanel struct {
+	Title, Type string
+	Targets     []struct {
+		Expr    string
+		Instant bool
+	}
+}
+
+func readPanels(t *testing.T) []dashboardPanel {
 	t.Helper()
 	text, err := os.ReadFile("dashboard.json")
 	if err != nil {
 		t.Fatal(err)
 	}
-	var dashboard struct {
-		Panels []struct {
-			Title   string
-			Targets []struct{ Expr string }
-		}
-	}
+	var dashboard struct{ Panels []dashboardPanel }
 	if err := json.Unmarshal(text, &dashboard); err != nil || len(dashboard.Panels) == 0 {
 		t.Fatalf("%d panels, %v", len(dashboard.Panels), err)
 	}
-	for _, panel := range dashboard.Panels {
+	return dashboard.Panels
+}
+
+// runQueries runs each query of the dashboard, which must have a result.
+func runQueries(t *testing.T, addr string) {
+	t.Helper()
+	for _, panel := range readPanels(t) {
 		for _, target := range panel.Targets {
-			query := strings.NewReplacer("$job", "healthy", "$__rate_interval", "1m").Replace(target.Expr)
+			query := strings.NewReplacer("$job", "healthy", "$fleet", "f", "$__rate_interval", "1m").Replace(target.Expr)
 			for deadline := time.Now().Add(10 * time.Second); ; time.Sleep(50 * time.Millisecond) {
 				answer, err := http.Get("http://" + addr + "/api/v1/query?query=" + url.QueryEscape(query))
 				if err != nil {
