@@ -25,7 +25,7 @@ var (
 	ErrInvalid = errors.New("invalid")
 	// ErrStopped: the store was closed or has failed, and will never answer
 	// again. It is the cause of an [UnavailableError].
-	ErrStopped = errors.New("the store has stopped for good")
+	ErrStopped = errors.New("the store has stopped permanently")
 	// ErrNotFinalized: the request needs a newer format version than the cluster
 	// uses. It is an [InvalidError] of the field format_version.
 	ErrNotFinalized = errors.New("the cluster is not finalized")
@@ -48,10 +48,10 @@ type HeldError struct {
 func (e *HeldError) Error() string {
 	switch {
 	case !e.Record.Held && e.Remaining > 0:
-		return fmt.Sprintf("%s: held for another %v, in which a tenure from before a restore may still stand: wait or try again then",
+		return fmt.Sprintf("%s: held for another %v, because a tenure from before a restore may still be valid: wait or retry then",
 			shortKey(e.Record.Key), e.Remaining.Round(time.Millisecond))
 	case !e.Record.Held:
-		return fmt.Sprintf("%s: held back for those who queue for it: wait, too, or try again", shortKey(e.Record.Key))
+		return fmt.Sprintf("%s: reserved for queued callers: wait in the queue or retry", shortKey(e.Record.Key))
 	}
 	return fmt.Sprintf("%s: held by %s at epoch %d, which expires in %v unless it is renewed: wait or try again",
 		shortKey(e.Record.Key), Quote(e.Record.Owner), e.Record.Epoch, e.Remaining.Round(time.Millisecond))

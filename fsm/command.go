@@ -310,7 +310,7 @@ func checkKind(c *Command, wait, largest time.Duration) error {
 	byRequest := c.Kind == Release && !handOver && c.RequestID != ""
 	switch {
 	case byRequest && c.Epoch != 0:
-		return &tenure.InvalidError{Field: "request_id", Value: fmt.Sprintf("%.64q", c.RequestID), Bound: "left out where an epoch names the tenure"}
+		return &tenure.InvalidError{Field: "request_id", Value: fmt.Sprintf("%.64q", c.RequestID), Bound: "empty when an epoch is given"}
 	case byRequest:
 		return tenure.ValidateRequestID(c.RequestID)
 	case handOver:

@@ -329,11 +329,11 @@ func (h *Holder) claimOne(a *acquisition) {
 		a.result.Err = fmt.Errorf("%s: this holder is acquiring it already: %w", a.key, held)
 		return
 	case len(h.returns.pending[a.key]) > 0:
-		a.attempts.last = errors.New("its last tenure has still to be handed back")
+		a.attempts.last = errors.New("its previous tenure is not released yet")
 		h.hurryReturns()
 		return
 	case a.adopts != nil && a.epoch <= h.doubtful[a.key]:
-		a.result.Err = &tenure.LostError{Key: a.key, Owner: h.owner, Epoch: a.epoch, Reason: "this holder has released it, and got no answer"}
+		a.result.Err = &tenure.LostError{Key: a.key, Owner: h.owner, Epoch: a.epoch, Reason: "this holder released it and got no response"}
 		return
 	}
 	h.acquiring[a.key]++
@@ -398,7 +398,7 @@ func (h *Holder) take(ctx context.Context, a *acquisition, g tenure.Grant, sentA
 // tooLate is the loss of a grant that is of no use any more when it arrives.
 func (h *Holder) tooLate(a *acquisition, r tenure.Record) error {
 	return &tenure.LostError{Key: a.key, Owner: h.owner, Epoch: a.epoch, Record: r,
-		Reason: fmt.Sprintf("the answer took longer than a lease of %v with a margin of %v lasts, so it was handed back", h.cadence.ttl, h.cadence.margin)}
+		Reason: fmt.Sprintf("the response arrived too late for a TTL of %v with a margin of %v, so the grant was released", h.cadence.ttl, h.cadence.margin)}
 }
 
 // makeLease makes the acquisition's grant a lease and hands it to the keeper.
@@ -406,7 +406,7 @@ func (h *Holder) makeLease(a *acquisition, g tenure.Grant, sentAt time.Duration)
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.closed {
-		h.failLocked(a, &tenure.UnavailableError{Key: a.key, MaybeApplied: true, Reason: "granted, and handed back", Err: ErrClosed})
+		h.failLocked(a, &tenure.UnavailableError{Key: a.key, MaybeApplied: true, Reason: "granted, then released", Err: ErrClosed})
 		return
 	}
 	l := &Lease{

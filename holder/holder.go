@@ -73,7 +73,7 @@ func New(cfg Config) (*Holder, error) {
 		collected: make(map[tenure.Ending]bool),
 	}
 	if err := owners.Begin(h.owner); err != nil {
-		h.log.Warn("should this process crash, its leases may have to run out", "owner", h.owner, "error", err)
+		h.log.Warn("cannot record the owner; after a crash its leases must expire", "owner", h.owner, "error", err)
 	}
 	h.life, h.end = context.WithCancelCause(context.Background())
 	h.running.Go(h.keep)

@@ -117,7 +117,7 @@ func (l *Lease) unserved(now time.Duration) string {
 	case l.phase >= ending:
 		return ""
 	case l.spent >= 2:
-		return "the last two renewals were answered past their fence: the store answers too slowly for this TTL"
+		return "the last two renewals completed after their fence: the store responds too slowly for this TTL"
 	case l.forgottenUntil != 0 && now >= l.forgottenUntil:
 		return "it was to be forgotten, and neither a forget nor a release followed within a TTL"
 	case l.untriedUntil != 0 && now >= l.untriedUntil:

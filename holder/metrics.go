@@ -47,9 +47,9 @@ func (h *Holder) WriteMetrics(w io.Writer) error {
 	h.mu.Unlock()
 	var out exposition.Writer
 	out.Gauge("tenure_holder_leases", "Leases that the holder keeps.", float64(leases))
-	out.Counter("tenure_holder_lost_total", "Leases that ended because the store said that their tenure was over.", f.lost)
+	out.Counter("tenure_holder_lost_total", "Leases that the store reported as lost.", f.lost)
 	out.Counter("tenure_holder_resumed_total", "Leases that were renewed after their gate had closed.", f.resumed)
-	out.Gauge("tenure_holder_least_ttl_left_ratio", "The least part of a TTL that any lease had left when it was renewed, in the last minute or two.", min(f.least[0], f.least[1]))
+	out.Gauge("tenure_holder_least_ttl_left_ratio", "Smallest fraction of its TTL that a lease had left at renewal, over the last one to two minutes.", min(f.least[0], f.least[1]))
 	_, err := out.WriteTo(w)
 	return err
 }

@@ -132,7 +132,7 @@ func (l *Lease) unreleased(err error) error {
 		return fmt.Errorf("%w; epoch %d of %s was not released, so nobody else gets the key before its TTL, %v, has passed",
 			err, l.epoch, l.holder.owner, l.TTL())
 	}
-	return fmt.Errorf("%w; epoch %d of %s may be released, and somebody else have the key; else the key is free when its TTL, %v, has passed",
+	return fmt.Errorf("%w; epoch %d of %s may be released, and the key may have another owner; otherwise the key is free when its TTL, %v, has passed",
 		err, l.epoch, l.holder.owner, l.TTL())
 }
 
@@ -149,7 +149,7 @@ func (l *Lease) waitOver(ctx context.Context) error {
 		defer l.holder.mu.Unlock()
 		return l.releaseErr
 	case <-ctx.Done():
-		return &tenure.UnavailableError{Key: l.key, MaybeApplied: true, Reason: "another release of it is on its way", Err: ctx.Err()}
+		return &tenure.UnavailableError{Key: l.key, MaybeApplied: true, Reason: "another release is in progress", Err: ctx.Err()}
 	}
 }
 

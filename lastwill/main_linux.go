@@ -37,7 +37,7 @@ func Main(secure ...*auth.TLS) {
 	}
 	p, err := start()
 	if err != nil {
-		fmt.Fprintf(os.Stderr, "last will: none, leases run out after a crash: %v\n", err)
+		fmt.Fprintf(os.Stderr, "last will: unavailable, so leases must expire after a crash: %v\n", err)
 		return
 	}
 	os.Exit(p.outlive(secure))
@@ -167,7 +167,7 @@ func (p *parent) outlive(secure []*auth.TLS) (code int) {
 	}()
 	code, gone := p.await()
 	if !gone {
-		fmt.Fprintln(os.Stderr, "last will: the service ended but something that it started runs on: its leases are not released but run out")
+		fmt.Fprintln(os.Stderr, "last will: the service exited but a child is still running: its leases are not released and will expire")
 		return code
 	}
 	<-known // all ends of the socket are closed
@@ -189,7 +189,7 @@ func (p *parent) outlive(secure []*auth.TLS) (code int) {
 			fmt.Fprintf(os.Stderr, "last will: the service ended with %d: released %d of its leases\n", code, released)
 		}
 		if err != nil {
-			fmt.Fprintf(os.Stderr, "last will: what the service held runs out: %v\n", err)
+			fmt.Fprintf(os.Stderr, "last will: cannot release the service's leases, so they will expire: %v\n", err)
 		}
 	}
 	return code

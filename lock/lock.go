@@ -123,7 +123,7 @@ type holding struct {
 func Held(ctx context.Context) (token uint64, err error) {
 	l, ok := ctx.Value(lockKey{}).(*holding)
 	if !ok {
-		return 0, &tenure.InvalidError{Field: "context", Value: "of no lock", Bound: "one that Lock, TryLock or Campaign gave"}
+		return 0, &tenure.InvalidError{Field: "context", Value: "without a lock", Bound: "a context from Lock, TryLock or Campaign"}
 	}
 	if err = l.lease.AssertHeld(); err != nil {
 		l.end(err) // which its timer does too late after the host was suspended

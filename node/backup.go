@@ -239,18 +239,18 @@ func openBackup(backup io.ReadSeeker) (info BackupInfo, snapshot io.Reader, err 
 	magic := make([]byte, len(backupMagic))
 	if _, err := io.ReadFull(backup, magic); err != nil || string(magic) != backupMagic {
 		if stem, _, _ := strings.Cut(backupMagic, "1"); strings.HasPrefix(string(magic), stem) {
-			return damaged("it has another format than this version reads: use the version of tenure that wrote it")
+			return damaged("it has an unsupported format: use the version of tenure that wrote it")
 		}
-		return damaged("it does not begin like one")
+		return damaged("the file is not a Tenure backup")
 	}
 	sum := sha256.New()
 	sum.Write(magic)
 	if _, err := io.CopyN(sum, backup, length-int64(len(magic))); err != nil {
-		return damaged("it was cut short: %v", err)
+		return damaged("the file is truncated: %v", err)
 	}
 	stored := make([]byte, sha256.Size)
 	if _, err := io.ReadFull(backup, stored); err != nil || !bytes.Equal(stored, sum.Sum(nil)) {
-		return damaged("its checksum is not that of its content, so it was cut or changed")
+		return damaged("checksum mismatch: the file is truncated or modified")
 	}
 	if _, err := backup.Seek(int64(len(magic)), io.SeekStart); err != nil {
 		return BackupInfo{}, nil, fmt.Errorf("reading the backup: %w", err)
@@ -326,7 +326,7 @@ func Restore(ctx context.Context, backup io.ReadSeeker, cfg RestoreConfig) (Rest
 		return Restored{}, err
 	}
 	if (cfg.Dir == "") == (cfg.Storage == nil) {
-		return Restored{}, &tenure.InvalidError{Field: "dir", Value: fmt.Sprintf("%q", cfg.Dir), Bound: "a folder for the restored data"}
+		return Restored{}, &tenure.InvalidError{Field: "dir", Value: fmt.Sprintf("%q", cfg.Dir), Bound: "a directory for the restored data"}
 	}
 	if cfg.LargestTTL != 0 {
 		if err := validateLargestTTL(cfg.LargestTTL); err != nil {
@@ -390,8 +390,8 @@ func checkGone(ctx context.Context, cfg RestoreConfig, info BackupInfo) error {
 	found = slices.DeleteFunc(found, func(one string) bool { return one == "" })
 	if len(found) > 0 {
 		slices.Sort(found)
-		return fmt.Errorf("somebody still runs where the backup's cluster %s was: %s: holders may go on renewing there, and a restore beside them would give their keys to others; "+
-			"stop all those nodes for good first", info.ClusterID, strings.Join(found, "; "))
+		return fmt.Errorf("cannot restore: a server still runs at an address of cluster %s: %s: holders may still renew there, so keys could get two owners; "+
+			"stop those nodes permanently first", info.ClusterID, strings.Join(found, "; "))
 	}
 	return ctx.Err()
 }
@@ -427,7 +427,7 @@ func whoIsAt(ctx context.Context, cfg RestoreConfig, m tenure.Member) string {
 		if cfg.TLS == nil {
 			err = fmt.Errorf("without TLS: %w", err)
 		}
-		return fmt.Sprintf("whoever takes connections at %s, the address of %s, and can't be understood (%v)", m.Addr, m.ID, err)
+		return fmt.Sprintf("an unidentified server at %s, the address of %s (%v)", m.Addr, m.ID, err)
 	case peer.ClusterID == "":
 		return ""
 	}

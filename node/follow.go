@@ -92,7 +92,7 @@ func (n *Node) watchFor(ctx context.Context, ask *wire.Follow) (encoded, error) 
 	f := n.feeds.open[ask.Options]
 	if f == nil || f.id != ask.ID {
 		n.feeds.mu.Unlock()
-		return nil, &tenure.UnavailableError{Reason: "the watch was not asked for in time: begin it anew"}
+		return nil, &tenure.UnavailableError{Reason: "the watch was not polled in time: start a new one"}
 	}
 	f.enter()
 	n.feeds.mu.Unlock()
@@ -176,7 +176,7 @@ func (fs *feeds) makeRoom(n *Node, judged int) error {
 	if !full() {
 		return nil
 	}
-	return &tenure.UnavailableError{Reason: fmt.Sprintf("clients watch %d different sets of keys at this node, the most that it has room for: try another node, or later", len(fs.open))}
+	return &tenure.UnavailableError{Reason: fmt.Sprintf("clients watch %d different sets of keys at this node, which is its limit: try another node or retry later", len(fs.open))}
 }
 
 // rests reports whether nobody has asked for the feed for a while. One that judges makes

@@ -94,7 +94,7 @@ func (n *Node) allKnow(ctx context.Context, r *raft.Raft, version uint8) error {
 		err := n.conns.Ask(ctx, m.Addr, wire.OpIdentify, nil, &who)
 		switch {
 		case err != nil:
-			return &tenure.UnavailableError{Reason: fmt.Sprintf("%s at %s does not answer, and every member has to know the version: bring it back or remove it", m.ID, m.Addr), Err: err}
+			return &tenure.UnavailableError{Reason: fmt.Sprintf("%s at %s does not respond, and finalize must check every member: bring it back or remove it", m.ID, m.Addr), Err: err}
 		case who.Version < version:
 			old = append(old, m.ID)
 		}

@@ -61,7 +61,7 @@ func (a *Account) Take(n int) error {
 	defer a.of.mu.Unlock()
 	more := a.excess(a.used+n) - a.excess(a.used)
 	if more > 0 && a.of.pooled+more > a.of.pool {
-		return fmt.Errorf("requests that take more than %d KiB have at most %d KiB together: ask for less at once, or again later", a.of.share>>10, a.of.pool>>10)
+		return fmt.Errorf("requests above %d KiB may use at most %d KiB together: send smaller requests or retry later", a.of.share>>10, a.of.pool>>10)
 	}
 	a.of.pooled += more
 	a.used += n

@@ -101,7 +101,7 @@ func (s *Sequencer) Submit(req *Request) error {
 	defer s.mu.Unlock()
 	switch {
 	case s.over:
-		return &tenure.UnavailableError{Reason: "the node that led does not lead any more"}
+		return &tenure.UnavailableError{Reason: "the node is no longer the leader"}
 	case s.queued+len(req.Commands) > req.mostQueued():
 		return &tenure.UnavailableError{Reason: fmt.Sprintf("the leader's queue of %d commands is full", MaxQueued)}
 	}
@@ -282,7 +282,7 @@ func (s *Sequencer) Close() {
 	if s.timer != nil {
 		s.timer.Stop()
 	}
-	err := &tenure.UnavailableError{Reason: "the node that led does not lead any more"}
+	err := &tenure.UnavailableError{Reason: "the node is no longer the leader"}
 	for _, req := range s.inbox {
 		if req.isRead() {
 			req.finish(0, err)
@@ -373,7 +373,7 @@ func (r *Request) leftover(cause error, stands func(acquireID) bool) []tenure.Re
 		if !r.answered[i] {
 			c := r.command(i)
 			results[i] = unavailable(c, &tenure.UnavailableError{
-				MaybeApplied: r.proposed[i] || c.Kind == fsm.Acquire && stands(idOf(c)), Reason: "no answer before the call ended", Err: cause,
+				MaybeApplied: r.proposed[i] || c.Kind == fsm.Acquire && stands(idOf(c)), Reason: "no response before the call was cancelled or timed out", Err: cause,
 			})
 		}
 	}

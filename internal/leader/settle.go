@@ -15,7 +15,7 @@ var errQueuesFull = &tenure.UnavailableError{Reason: fmt.Sprintf("the queues of 
 var errStands = &tenure.UnavailableError{MaybeApplied: true, Reason: "an acquire under this id still waits in a queue: try again, or wait, under the same id"}
 
 // errGivenUp is for one who waits under an id that was released meanwhile.
-var errGivenUp = &tenure.UnavailableError{Reason: "what was asked for under this id was released meanwhile"}
+var errGivenUp = &tenure.UnavailableError{Reason: "this request id was released while it waited"}
 
 // settle gives out what became of an entry.
 func (s *Sequencer) settle(e *entry, o Outcome) {
@@ -138,9 +138,9 @@ func (s *Sequencer) invalid(c *fsm.Command, r *fsm.Result) error {
 		}
 	}
 	if c.Kind == fsm.Cluster {
-		return &tenure.InvalidError{Field: "change of the cluster", Value: "(" + r.Reason + ")", Bound: "one that the cluster can take"}
+		return &tenure.InvalidError{Field: "change of the cluster", Value: "(" + r.Reason + ")", Bound: "a change that the cluster accepts"}
 	}
-	return &tenure.InvalidError{Key: c.Key, Field: "command", Value: "(" + r.Reason + ")", Bound: "one that the log can take"}
+	return &tenure.InvalidError{Key: c.Key, Field: "command", Value: "(" + r.Reason + ")", Bound: "a command that the cluster accepts"}
 }
 
 // held tells of the tenure that refused an acquire, and how long it has left as

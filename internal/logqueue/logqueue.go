@@ -103,7 +103,7 @@ func (q *queue) write() {
 			q.out.ResetNamed(l.name).Log(l.level, l.msg, l.args...)
 		}
 		if dropped > 0 {
-			q.out.Warn("lines were dropped here, because the log did not take them in time", "lines", dropped)
+			q.out.Warn("log lines were dropped because the output is too slow", "lines", dropped)
 		}
 	}
 }

@@ -49,7 +49,7 @@ func TestLogThatNobodyReads(t *testing.T) {
 		for i := range Room {
 			want = append(want, fmt.Sprintf("[INFO]  host: line: number=%d", i))
 		}
-		want = append(want, "[WARN]  host: lines were dropped here, because the log did not take them in time: lines=5", "[INFO]  host: the last")
+		want = append(want, "[WARN]  host: log lines were dropped because the output is too slow: lines=5", "[INFO]  host: the last")
 		for i := range max(len(lines), len(want)) {
 			if i >= len(lines) || i >= len(want) || lines[i] != want[i] {
 				t.Fatalf("%d lines, want %d; the first difference is in line %d: %q", len(lines), len(want), i, lines[min(i, len(lines)-1)])

@@ -49,7 +49,7 @@ type page struct {
 }
 
 // ErrAlive says that another process has the folder's lock.
-var ErrAlive = errors.New("a process that used this folder before still runs, or something that it started")
+var ErrAlive = errors.New("a process that used this data directory, or one of its children, is still running")
 
 // leastInherited keeps the lock's descriptor clear of those that a process gives to
 // what it starts, which are numbered from 0 on.

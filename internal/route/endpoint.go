@@ -76,7 +76,7 @@ func Unavailable(err error) error {
 	case errors.As(err, &notLeader):
 		return &tenure.UnavailableError{Reason: notLeader.Error()}
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
-		return &tenure.UnavailableError{MaybeApplied: true, Reason: "no answer before the call ended", Err: err}
+		return &tenure.UnavailableError{MaybeApplied: true, Reason: "no response before the call was cancelled or timed out", Err: err}
 	}
 	return &tenure.UnavailableError{MaybeApplied: true, Reason: "no answer", Err: err}
 }

@@ -223,7 +223,7 @@ func (b Batch) releases(i int) bool {
 
 // giveUp answers all that is open when the call ended.
 func (c *routing) giveUp(cause error) {
-	reason := "no answer before the call ended"
+	reason := "no response before the call was cancelled or timed out"
 	if c.last != nil {
 		reason = c.last.Error()
 		var u *tenure.UnavailableError

@@ -32,7 +32,7 @@ func TestOutcomeOfSeveralAttempts(t *testing.T) {
 	lost := &tenure.LostError{Key: "k", Owner: "a", Epoch: 1}
 	definite := &tenure.UnavailableError{Reason: "no leader is known"}
 	unknown := &tenure.UnavailableError{MaybeApplied: true, Reason: "no answer"}
-	invalid := &tenure.InvalidError{Key: "k", Field: "command", Value: "(no more records)", Bound: "one that the log can take"}
+	invalid := &tenure.InvalidError{Key: "k", Field: "command", Value: "(no more records)", Bound: "a command that the cluster accepts"}
 	acquire := fsm.Command{Kind: fsm.Acquire, Key: "k", Owner: "a", RequestID: "1", TTL: time.Second}
 	renew := fsm.Command{Kind: fsm.Renew, Key: "k", Owner: "a", Epoch: 1, TTL: time.Second}
 	release := fsm.Command{Kind: fsm.Release, Key: "k", Owner: "a", Epoch: 1}

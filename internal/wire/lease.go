@@ -144,7 +144,7 @@ func AppendLeaseAnswer(dst []byte, commands []fsm.Command, results []tenure.Resu
 		dst = appendResult(dst, &commands[i], &results[i], &index)
 		if len(dst)-start > MaxAnswer {
 			return AppendFailure(dst[:start], &tenure.UnavailableError{
-				MaybeApplied: true, Reason: "the results are too large for one answer: send fewer commands at once",
+				MaybeApplied: true, Reason: "the results are too large for one response: send smaller batches",
 			})
 		}
 	}
