@@ -78,6 +78,9 @@ func TestIndexLetsGo(t *testing.T) {
 
 // TestSlotsAreTheLowest compares with a plain search over several pages.
 func TestSlotsAreTheLowest(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	rapid.Check(t, func(t *rapid.T) {
 		var s slots
 		used := map[uint32]bool{}

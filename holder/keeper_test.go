@@ -98,6 +98,9 @@ func TestRetriesStayBatched(t *testing.T) {
 // Goal: while every call hangs, their number is bounded, and whatever is due
 // is still tried within the fence.
 func TestHangingCallsAreBounded(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	inBubble(t, func(t *testing.T, b *bubble) {
 		const n = 70_000
 		b.acquireMany(n)

@@ -163,6 +163,9 @@ func (s *struggle) look() (open int) {
 // requests of calls that have ended arrive, a gate is open only while its tenure
 // stands.
 func TestLateRequestsOpenNoGate(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	seed, open := rand.Uint64(), 0
 	t.Logf("seed %d", seed)
 	for i := range uint64(50) {

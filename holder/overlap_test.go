@@ -159,6 +159,9 @@ func (d drift) serve(ctx context.Context, h *holder.Holder, show func(*holder.Le
 // instant of true time are two gates of one key open, whatever becomes of the
 // requests.
 func TestHeldIntervalsNeverOverlap(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	total := 0
 	rapid.Check(t, func(rt *rapid.T) {
 		d := drawDrift(rt)

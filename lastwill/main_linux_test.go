@@ -209,6 +209,9 @@ func held(t *testing.T, n *node.Node) int {
 }
 
 func TestStories(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	for name, story := range map[string]func(*testing.T){
 		"killed service":         killedService,
 		"frozen service":         frozenService,

@@ -17,6 +17,9 @@ import (
 // knowing one more version of log entries, in both orders: new followers under an
 // old leader, and the other way around.
 func TestUpgrade(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	u := newServers(t)
 	u.programs["old"] = u.build(nil)
 	u.programs["new"] = u.build(func(source string) string {

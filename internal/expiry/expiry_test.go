@@ -58,6 +58,9 @@ func judge(v tenure.View) tenure.EventKind {
 // key for what is true of it knows which tenures are overdue and expired, a tenth of a
 // TTL later.
 func TestListenersKnowWhatHasExpired(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	const ttl = time.Second
 	for seed := range uint64(100) {
 		synctest.Test(t, func(t *testing.T) {

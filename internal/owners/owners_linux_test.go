@@ -80,6 +80,9 @@ func mustOpen(t *testing.T, dir string) *Folder {
 }
 
 func TestStories(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	for name, story := range map[string]func(*testing.T){
 		"dead owners are known":     deadOwnersAreKnown,
 		"dead owners add up":        deadOwnersAddUp,
