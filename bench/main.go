@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"example.com/tenure/bench/cluster"
+	"example.com/tenure/bench/internal/replica"
 	"example.com/tenure/bench/report"
 	"example.com/tenure/bench/workload"
 	"example.com/tenure/lastwill"
@@ -33,21 +34,25 @@ func main() {
 		exitOn(cluster.Serve(os.Args[2]))
 		return
 	}
+	if len(os.Args) == 3 && os.Args[1] == replica.Subcommand {
+		exitOn(replica.Serve(os.Args[2]))
+		return
+	}
 	if len(os.Args) > 2 && os.Args[1] == workload.ServiceVerb {
 		lastwill.Main()
 		exitOn(workload.Service(os.Args[2:]))
 	}
 	var o options
 	flag.BoolVar(&o.quick, "quick", false, "only the cycles and the gate")
-	flag.StringVar(&o.out, "out", "", "folder for results.json and chart.html, required")
-	flag.StringVar(&o.data, "data", "", "folder for the servers' data, on the disk that is to be measured (default a folder below --out)")
-	flag.StringVar(&o.only, "only", "", "only these workloads, by name")
-	flag.StringVar(&o.systems, "systems", "", "only these systems, by name")
-	flag.BoolVar(&o.profile, "profile", false, "also write profiles of the servers to the output folder; the figures suffer")
-	flag.BoolVar(&o.logs, "logs", false, "also write logs of the servers to the output folder")
-	flag.DurationVar(&o.hold, "hold", 0, "for how long a million leases are held, and no doubling of them then (default 5m, then doubled)")
+	flag.StringVar(&o.out, "out", "", "directory for results.json and chart.html (required)")
+	flag.StringVar(&o.data, "data", "", "directory for the servers' data, on the disk to measure (default: under --out)")
+	flag.StringVar(&o.only, "only", "", "comma-separated workloads to run")
+	flag.StringVar(&o.systems, "systems", "", "comma-separated systems to measure")
+	flag.BoolVar(&o.profile, "profile", false, "write CPU profiles to the output directory; this slows the run")
+	flag.BoolVar(&o.logs, "logs", false, "write server logs to the output directory")
+	flag.DurationVar(&o.hold, "hold", 0, "how long renew-1m holds its leases; setting it skips the doubling (default 5m)")
 	flag.IntVar(&o.million, "million", 0, "how many leases are held instead of a million")
-	flag.BoolVar(&o.tiny, "tiny", false, "tiny sizes, to see that everything works")
+	flag.BoolVar(&o.tiny, "tiny", false, "use tiny sizes, as a smoke test")
 	flag.Parse()
 	if o.out == "" || flag.NArg() > 0 {
 		flag.Usage()
@@ -151,7 +156,7 @@ func choose(only string, quick bool) ([]workload.Workload, error) {
 		for _, w := range workload.All {
 			all = append(all, w.Name)
 		}
-		return nil, fmt.Errorf("invalid --only %q: must be of %s", only, strings.Join(all, ", "))
+		return nil, fmt.Errorf("invalid --only %q: choose from %s", only, strings.Join(all, ", "))
 	}
 	return chosen, nil
 }

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"example.com/tenure/bench/cluster"
+	"example.com/tenure/bench/internal/replica"
 	"example.com/tenure/bench/report"
 )
 
@@ -15,6 +16,10 @@ import (
 func TestMain(m *testing.M) {
 	if len(os.Args) == 3 && os.Args[1] == cluster.ServeVerb {
 		exitOn(cluster.Serve(os.Args[2]))
+		return
+	}
+	if len(os.Args) == 3 && os.Args[1] == replica.Subcommand {
+		exitOn(replica.Serve(os.Args[2]))
 		return
 	}
 	os.Exit(m.Run())
@@ -26,7 +31,7 @@ func TestTinyRun(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts nine server processes")
 	}
-	o := options{tiny: true, out: t.TempDir(), only: "cycle,handover"}
+	o := options{tiny: true, out: t.TempDir(), only: "cycle,handover,request"}
 	if err := o.run(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -41,6 +46,7 @@ func TestTinyRun(t *testing.T) {
 	for _, want := range []string{
 		"cycle/1 tenure 1/s", "cycle/1 etcd 1/s", "cycle/1 etcd-own-lease 1/s",
 		"cycle/4/p99 tenure ms", "handover tenure ms", "handover etcd ms", "handover/commits tenure commits",
+		"request/owner/64 net/http 1/s", "request/forwarded/1/vs-reverse-proxy tenure times",
 	} {
 		if !slices.ContainsFunc(got.Results, func(r report.Result) bool { return r.Name+" "+r.System+" "+r.Unit == want }) {
 			t.Errorf("no result %s among %+v", want, got.Results)

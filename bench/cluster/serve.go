@@ -34,7 +34,7 @@ func Serve(argument string) error {
 
 func open(sp spec) (server, error) {
 	switch sp.Kind {
-	case Tenure:
+	case Tenure, TenureWAL:
 		return openTenure(sp)
 	case Etcd:
 		return openEtcd(sp)

@@ -24,7 +24,7 @@ type Cycler interface {
 // first one leads.
 func NewCycler(system string, addrs []string) (Cycler, error) {
 	switch system {
-	case Tenure:
+	case Tenure, TenureWAL:
 		return newTenureCycler(addrs)
 	case Etcd:
 		return newMutexCycler(addrs)

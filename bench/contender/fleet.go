@@ -45,6 +45,8 @@ type candidacy struct {
 	cancel context.CancelFunc
 	mine   bool // still, or again while it ends
 	serves bool
+	opened chan struct{} // closed when it first serves
+	once   sync.Once
 }
 
 // settleTime is for how long members have to be the same before tenants move.
@@ -165,7 +167,7 @@ func (f *EtcdFleet) rebalance() {
 // stand campaigns for a tenant. It is called with the lock held.
 func (f *EtcdFleet) stand(tenant string) {
 	ctx, cancel := context.WithCancel(f.life)
-	f.tenants[tenant] = &candidacy{cancel: cancel, mine: true}
+	f.tenants[tenant] = &candidacy{cancel: cancel, mine: true, opened: make(chan struct{})}
 	f.running.Go(func() { f.campaign(ctx, tenant) })
 }
 
@@ -202,7 +204,9 @@ func (f *EtcdFleet) campaign(ctx context.Context, tenant string) {
 func (f *EtcdFleet) set(tenant string, serves bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.tenants[tenant].serves = serves
+	c := f.tenants[tenant]
+	c.serves = serves
+	c.once.Do(func() { close(c.opened) })
 	f.wake()
 }
 
@@ -221,6 +225,18 @@ func (f *EtcdFleet) Serves(tenant string) (here bool, owner string, changed <-ch
 	}
 	c := f.tenants[tenant]
 	return c != nil && c.serves, highest(tenant, hashes), f.changed
+}
+
+// Wake campaigns for a tenant that is not in Tenants. The channel is closed when
+// this replica has opened it.
+func (f *EtcdFleet) Wake(tenant string) <-chan struct{} {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.tenants[tenant] == nil {
+		f.Tenants = append(f.Tenants, tenant)
+		f.stand(tenant)
+	}
+	return f.tenants[tenant].opened
 }
 
 // Drain leaves the members, and returns when no tenant is served here.

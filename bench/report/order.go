@@ -3,7 +3,8 @@ package report
 import "strings"
 
 // workloads is the order in which results are shown.
-var workloads = []string{"cycle", "gate", "renew", "failover", "handover", "expiry", "fleet", "memory", "start", "snapshot", "watches", "stability"}
+var workloads = []string{"cycle", "gate", "renew", "failover", "handover", "expiry", "fleet",
+	"request", "demand", "drain", "scale-3", "scale-100", "failover-memory", "listing", "memory", "start", "snapshot", "watches", "stability"}
 
 // rank orders results by workload.
 func rank(name string) int {
@@ -51,4 +52,4 @@ func (g *group) ratio(r Result) float64 {
 }
 
 // moreIsBetter says whether a higher value of this unit is the better one.
-func moreIsBetter(unit string) bool { return unit == "1/s" || unit == "leases" }
+func moreIsBetter(unit string) bool { return unit == "1/s" || unit == "leases" || unit == "times" }

@@ -35,7 +35,7 @@ func (r *Results) WriteTable(w io.Writer) error {
 	if err := t.Flush(); err != nil {
 		return err
 	}
-	_, err := fmt.Fprintf(w, "\n%s", HowToRead)
+	_, err := fmt.Fprintf(w, "\n%sA vs-SYSTEM row is a throughput ratio: above 1, SYSTEM is slower.\n", HowToRead)
 	return err
 }
 

@@ -461,7 +461,7 @@ func (b *Bench) rollingFleet(ctx context.Context, c *cluster.Cluster) error {
 // size, and how many tenants it moves within an hour of steady load whose weights are listed a little different
 // each minute. A fleet can't wait for so long.
 func (b *Bench) planner(ctx context.Context) error {
-	args := []string{"test", "-run", "^$", "-bench", "^Benchmark(Plan|NoisyHour)$", "./fleet"}
+	args := []string{"test", "-run", "^$", "-bench", "^Benchmark(Plan|NoisyHour)$", "./internal/fleet/placement", "./internal/fleet/planner"}
 	if b.Leases < Full().Leases {
 		args = append(args, "-short")
 	}

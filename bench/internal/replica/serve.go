@@ -1,0 +1,131 @@
+package replica
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"runtime/debug"
+	"strconv"
+	"sync/atomic"
+	"time"
+
+	"example.com/tenure/bench/cluster"
+	"example.com/tenure/client"
+	"example.com/tenure/fleet"
+	"example.com/tenure/holder"
+)
+
+// A service is the state of a replica process.
+type service struct {
+	Spec
+	mux                  http.ServeMux
+	listener             net.Listener
+	opened, closed, slow atomic.Int64
+}
+
+// Serve is the main function of a replica. It returns when standard input ends.
+func Serve(argument string) (err error) {
+	s := new(service)
+	if err := json.Unmarshal([]byte(argument), &s.Spec); err != nil {
+		return err
+	}
+	reports := json.NewEncoder(os.Stdout)
+	os.Stdout = os.Stderr // libraries print there
+	if s.listener, err = net.Listen("tcp", s.Addr); err != nil {
+		return err
+	}
+	handler, err := s.handler()
+	if err != nil {
+		return err
+	}
+	s.mux.Handle("POST /t/{tenant}", handler)
+	go http.Serve(s.listener, &s.mux) // the load generator reports a failure
+	for queries := json.NewDecoder(os.Stdin); ; {
+		var q query
+		if err := queries.Decode(&q); err == io.EOF {
+			return nil
+		} else if err != nil {
+			return err
+		}
+		if q.FreeMemory {
+			debug.FreeOSMemory()
+		}
+		if q.Profile != "" {
+			go cluster.Profile(q.Profile)
+		}
+		if err := reports.Encode(Usage{CPU: cluster.ProcessorTime(), Open: int(s.opened.Load() - s.closed.Load()), Slow: int(s.slow.Load())}); err != nil {
+			return err
+		}
+	}
+}
+
+func (s *service) handler() (http.Handler, error) {
+	switch s.System {
+	case OnDemand:
+		return s.tenure(fleet.OnDemand(fleet.Demand{Idle: time.Hour, MaxOpen: 1_000_000}))
+	case Listed:
+		names := make([]string, s.Tenants)
+		for i := range names {
+			names[i] = TenantName(i)
+		}
+		return s.tenure(fleet.Fixed(names...))
+	case Etcd:
+		return s.etcd()
+	case ProtoActor:
+		return s.protoActor()
+	case Plain:
+		activation := s.activate()
+		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { _ = s.respond(w, r, activation) }), nil
+	case Proxy:
+		return defaultProxy(s.Servers[0]), nil
+	case TunedProxy:
+		return tunedProxy(s.Servers[0]), nil
+	}
+	return nil, fmt.Errorf("unknown system %q", s.System)
+}
+
+// activate counts an opened tenant and names the activation.
+func (s *service) activate() string { return s.Addr + "#" + strconv.FormatInt(s.opened.Add(1), 10) }
+
+// read consumes a request and reports whether it is a slow one.
+func read(r *http.Request) (slow bool) {
+	_, _ = io.Copy(io.Discard, r.Body) // the client reports a broken connection
+	return r.URL.RawQuery == "slow"
+}
+
+func (s *service) work(slow bool) {
+	if slow {
+		s.slow.Add(1)
+		time.Sleep(SlowWork)
+	}
+}
+
+func (s *service) respond(w http.ResponseWriter, r *http.Request, activation string) error {
+	s.work(read(r))
+	_, err := io.WriteString(w, activation)
+	return err
+}
+
+func (s *service) tenure(tenants fleet.Tenants) (http.Handler, error) {
+	c, err := client.Dial(client.Config{Addrs: s.Servers})
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	f, err := fleet.Join(ctx, fleet.Config[string]{
+		Name: s.Fleet, Cluster: c, Replica: s.Addr, Addr: s.Addr, Tenants: tenants, Quiet: time.Hour,
+		Open:  func(context.Context, string, *holder.Lease) (string, error) { return s.activate(), nil },
+		Close: func(string) error { s.closed.Add(1); return nil },
+	})
+	if err != nil {
+		return nil, err
+	}
+	s.listener = f.Listener(s.listener)
+	s.mux.HandleFunc("GET /metrics", func(w http.ResponseWriter, _ *http.Request) { _ = f.WriteMetrics(w) })
+	return f.Handle(fleet.PathValue("tenant"), s.respond), nil
+}
