@@ -122,6 +122,7 @@ func again(err error) bool {
 func httpError(outcome Outcome, err error) (status int, text string) {
 	var explicit *httpproxy.StatusError
 	var elsewhere *ElsewhereError
+	var unavailable *tenure.UnavailableError
 	switch {
 	case errors.As(err, &explicit):
 		return explicit.Status, explicit.Text
@@ -129,6 +130,10 @@ func httpError(outcome Outcome, err error) (status int, text string) {
 		return http.StatusMisdirectedRequest, err.Error()
 	case errors.Is(err, ErrNoTenant):
 		return http.StatusNotFound, err.Error()
+	case outcome != NotExecuted && errors.As(err, &unavailable) && !unavailable.MaybeApplied:
+		own := *unavailable // a call of the handler was not applied, but the handler has run
+		own.MaybeApplied = true
+		return http.StatusServiceUnavailable, own.Error()
 	case again(err):
 		return http.StatusServiceUnavailable, err.Error()
 	}

@@ -2,6 +2,7 @@ package fleet
 
 import (
 	"context"
+	"fmt"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -95,6 +96,9 @@ func (h Hop) Gone() context.Context { return h.to.gone }
 // Dial connects to a [Fleet.Listener] of the replica at addr, which has the form of
 // Config.Addr. It fails unless that very process responds.
 func (h Hop) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	if addr == "" {
+		return nil, fmt.Errorf("%w: it has no Config.Addr", link.ErrUnreachable)
+	}
 	return h.local.Connect(ctx, httpproxy.HostPort(addr), h.to.advert)
 }
 

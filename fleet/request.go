@@ -63,10 +63,9 @@ func (f *Fleet[T]) Do(ctx context.Context, tenant string, work func(ctx context.
 
 func (f *Fleet[T]) do(ctx context.Context, p *openTenant[T], work func(ctx context.Context, t T) error) error {
 	defer p.leave()
-	ctx, cancel := context.WithCancelCause(context.WithValue(context.WithValue(ctx, inside{}, true), inside{p.tenant}, true))
-	defer cancel(nil)
-	defer context.AfterFunc(p.ctx, func() { cancel(context.Cause(p.ctx)) })()
-	err := p.lease.Do(ctx, func(ctx context.Context) error { return work(ctx, p.value) })
+	request := &requestContext{Context: ctx, tenant: p.tenant, lease: p.lease, tenancy: p.ctx}
+	defer request.end()
+	err := p.lease.Do(ctx, func(context.Context) error { return work(request, p.value) })
 	if cause := context.Cause(p.ctx); err != nil && cause != nil && !errors.Is(err, cause) { // a database says only that it was cancelled
 		err = fmt.Errorf("%w: %w", cause, err)
 	}

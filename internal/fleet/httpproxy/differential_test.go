@@ -20,6 +20,7 @@ import (
 	"testing"
 	"time"
 
+	"example.com/tenure"
 	"example.com/tenure/fleet"
 )
 
@@ -350,6 +351,14 @@ func compare(t *testing.T, mode string, all map[string]scenario) {
 	if err := owner.Drain(t.Context()); err != nil {
 		t.Error(err)
 	}
+}
+
+// "Not applied" invites a retry, so it must not describe a handler that has run.
+func TestNestedRefusal(t *testing.T) {
+	s := newService(t)
+	s.routes = scenario{serve: func(http.ResponseWriter, *http.Request) error { return &tenure.UnavailableError{Key: "bob"} }}.handler
+	_, entry := s.start()
+	s.want(s.send("POST", entry.url(), ""), "503", "may have been")
 }
 
 // Where the hop cannot be invisible, the client gets an error that names the cause.

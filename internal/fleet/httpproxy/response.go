@@ -6,11 +6,9 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"io"
 	"maps"
 	"net"
 	"net/http"
-	"os"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -113,45 +111,6 @@ func (a *Response) closeIfSpoiled() {
 	}
 }
 
-// A boundBody is a request's body that can be read until the request's context ends.
-type boundBody struct {
-	io.ReadCloser
-	answer *Response
-}
-
-// Read reads what the client sends.
-func (b *boundBody) Read(data []byte) (n int, err error) {
-	if b.answer.read.Load() {
-		return b.ReadCloser.Read(data) // which says whether that was the end, or it was closed before
-	}
-	err = b.inTime(func() error {
-		n, err = b.ReadCloser.Read(data)
-		return err
-	})
-	b.answer.read.Store(err == io.EOF)
-	return n, err
-}
-
-// Close reads the rest, as the server does it.
-func (b *boundBody) Close() error {
-	if b.answer.read.Load() {
-		return b.ReadCloser.Close()
-	}
-	return b.inTime(b.ReadCloser.Close)
-}
-
-func (b *boundBody) inTime(read func() error) error {
-	if b.answer.isOver() {
-		return context.Cause(b.answer.ctx)
-	}
-	defer b.answer.endInTime(func() { _ = b.answer.SetReadDeadline(time.Now()) })()
-	err := read()
-	if ctx := b.answer.ctx; errors.Is(err, os.ErrDeadlineExceeded) && ctx.Err() != nil {
-		err = context.Cause(ctx)
-	}
-	return err
-}
-
 // A Response is a response that waits for the second look at the lease.
 type Response struct {
 	exchange  *Exchange
@@ -190,13 +149,6 @@ func (a *Response) endInTime(expire func()) (done func() bool) {
 	})
 }
 
-// isOver reports whether the request's context has ended before its handler.
-func (a *Response) isOver() bool {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return !a.left && a.ctx.Err() != nil
-}
-
 // isSpoiled reports whether no other request may come over the connection: where a deadline may have cut
 // the body off, the server could take the rest of it for one, or end the context of the next one.
 func (a *Response) isSpoiled() bool { return a.closes && a.reads && a.ctx.Err() != nil }
@@ -205,6 +157,9 @@ func (a *Response) leaveConn() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.left = true
+	if a.body.stall != nil {
+		a.body.stall.Stop()
+	}
 	a.spoiled = a.isSpoiled() // soon, the context ends in any case
 }
 

@@ -1,0 +1,75 @@
+package fleet
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+
+	"example.com/tenure/holder"
+)
+
+// A requestContext is cancelled with its parent, with the lease, with the tenancy,
+// and at the end of the request. Registering with all of them costs more than the
+// rest of a request, so that waits until Done is called or one of them is cancelled.
+type requestContext struct {
+	context.Context // the parent
+	tenant          string
+	lease           *holder.Lease
+	tenancy         context.Context
+
+	mu      sync.Mutex // serializes bind and end
+	ended   atomic.Bool
+	isBound atomic.Bool // bound and release are set
+	bound   context.Context
+	release func()
+}
+
+func (c *requestContext) Done() <-chan struct{} { return c.bind().Done() }
+
+func (c *requestContext) Err() error {
+	if !c.isBound.Load() && !c.ended.Load() && c.Context.Err() == nil && c.tenancy.Err() == nil && c.lease.AssertHeld() == nil {
+		return nil
+	}
+	return c.bind().Err()
+}
+
+func (c *requestContext) Value(key any) any {
+	if in, ok := key.(inside); ok && (in.tenant == "" || in.tenant == c.tenant) {
+		return true
+	}
+	if c.isBound.Load() {
+		return c.bound.Value(key) // context.Cause and derived contexts look it up this way
+	}
+	return c.Context.Value(key)
+}
+
+func (c *requestContext) bind() context.Context {
+	if c.isBound.Load() {
+		return c.bound
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.isBound.Load() {
+		return c.bound
+	}
+	bound, cancel := c.lease.WithContext(c.Context)
+	interrupt := func() { cancel(context.Cause(c.tenancy)) }
+	stop := context.AfterFunc(c.tenancy, interrupt)
+	c.bound, c.release = bound, func() { stop(); cancel(nil) }
+	if c.ended.Load() {
+		c.release()
+	} else if c.tenancy.Err() != nil {
+		interrupt() // AfterFunc does so only later
+	}
+	c.isBound.Store(true)
+	return bound
+}
+
+func (c *requestContext) end() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.ended.Store(true)
+	if c.isBound.Load() {
+		c.release()
+	}
+}

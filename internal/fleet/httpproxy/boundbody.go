@@ -1,0 +1,78 @@
+package httpproxy
+
+import (
+	"context"
+	"errors"
+	"io"
+	"os"
+	"sync/atomic"
+	"time"
+)
+
+// A boundBody is a request's body that can be read until the request's context ends.
+type boundBody struct {
+	io.ReadCloser
+	answer  *Response
+	waiting atomic.Int32 // reads in progress
+	stall   *time.Timer  // calls watch; guarded by answer.mu
+}
+
+// Read reads what the client sends.
+func (b *boundBody) Read(data []byte) (n int, err error) {
+	if b.answer.read.Load() {
+		return b.ReadCloser.Read(data) // which says whether that was the end, or it was closed before
+	}
+	err = b.inTime(func() error {
+		n, err = b.ReadCloser.Read(data)
+		return err
+	})
+	b.answer.read.Store(err == io.EOF)
+	return n, err
+}
+
+// Close reads the rest, as the server does it.
+func (b *boundBody) Close() error {
+	if b.answer.read.Load() {
+		return b.ReadCloser.Close()
+	}
+	return b.inTime(b.ReadCloser.Close)
+}
+
+// stallTime is how long a handler uses the body before its context is watched. Most
+// handlers are done by then, and watching costs more than reading a small body.
+const stallTime = 50 * time.Millisecond
+
+// watch interrupts a read that is waiting when the request's context is cancelled.
+// That happens at the latest when the request ends, which ends the watch.
+func (b *boundBody) watch() {
+	b.answer.endInTime(func() {
+		if b.waiting.Load() > 0 {
+			_ = b.answer.SetReadDeadline(time.Now())
+		}
+	})
+}
+
+func (b *boundBody) inTime(read func() error) error {
+	b.waiting.Add(1) // before the check, so that either it or watch sees a cancellation
+	defer b.waiting.Add(-1)
+	if !b.begin() {
+		return context.Cause(b.answer.ctx)
+	}
+	err := read()
+	if ctx := b.answer.ctx; errors.Is(err, os.ErrDeadlineExceeded) && ctx.Err() != nil {
+		err = context.Cause(ctx)
+	}
+	return err
+}
+
+// begin prepares a read. It returns false if the request's context was cancelled
+// before the handler returned.
+func (b *boundBody) begin() bool {
+	a := b.answer
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if !a.left && b.stall == nil {
+		b.stall = time.AfterFunc(stallTime, b.watch)
+	}
+	return a.left || a.ctx.Err() == nil
+}
