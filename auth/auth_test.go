@@ -213,6 +213,9 @@ func TestStrangers(t *testing.T) {
 // both, then the certificates are new, then the old authority goes; and whoever
 // still shows one of the old is cut off.
 func TestRotation(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits in real time")
+	}
 	old, fresh := newIssuer(t), newIssuer(t)
 	old.write("node", auth.DefaultNodeName)
 	old.write("client", "lease")
@@ -297,6 +300,9 @@ func (pipes) Addr() net.Addr { return &net.UnixAddr{} }
 
 // Nobody outlives the exchange of an authority by a slow handshake.
 func TestExchangeDuringAHandshake(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits in real time")
+	}
 	synctest.Test(t, func(t *testing.T) {
 		i, network := newIssuer(t), make(pipes)
 		node := i.issue(auth.DefaultNodeName)

@@ -1,6 +1,7 @@
 package node_test
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/tls"
@@ -13,13 +14,13 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
-	"example.com/tenure/client"
-
 	"example.com/tenure"
 	"example.com/tenure/auth"
+	"example.com/tenure/client"
 	"example.com/tenure/holder"
 	"example.com/tenure/internal/freeport"
 	"example.com/tenure/node"
@@ -102,6 +103,9 @@ func newSecureCluster(t *testing.T) (c *cluster, a authority, token string) {
 // Every operation of the framed protocol that a client has is refused to those
 // whose role is too small, and only to them.
 func TestRolesOfClients(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits in real time")
+	}
 	t.Parallel()
 	c, a, _ := newSecureCluster(t)
 	operations := []struct {
@@ -211,9 +215,14 @@ func TestRolesOfEndpoints(t *testing.T) {
 // Whoever has no certificate of this cluster's authority is no node of it, also
 // if all else is right.
 func TestStrangerJoinsNothing(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits in real time")
+	}
 	t.Parallel()
 	c, a, _ := newSecureCluster(t)
-	for name, credentials := range map[string]*auth.FileSet{"another authority": newAuthority(t).credentials(auth.DefaultNodeName), "a client": a.credentials("admin")} {
+	downgraded := &changingCredentials{FileSet: a.credentials("admin")}
+	downgraded.first.Store(a.credentials(auth.DefaultNodeName))
+	for name, credentials := range map[string]auth.Credentials{"another authority": newAuthority(t).credentials(auth.DefaultNodeName), "a client": downgraded} {
 		joiner := openNode(t, node.Config{ID: "n9", Listen: freeport.For(t), Dir: t.TempDir(), Join: c.peers[0].Addr, TLS: &auth.TLS{Credentials: credentials}})
 		ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 		err := joiner.WaitReady(ctx)
@@ -228,9 +237,23 @@ func TestStrangerJoinsNothing(t *testing.T) {
 	}
 }
 
+// changingCredentials return another certificate once, for the check at startup, so
+// that the cluster has to reject the later one.
+type changingCredentials struct {
+	*auth.FileSet
+	first atomic.Pointer[auth.FileSet]
+}
+
+func (c *changingCredentials) Certificate() (*tls.Certificate, error) {
+	return cmp.Or(c.first.Swap(nil), c.FileSet).Certificate()
+}
+
 // All nodes were stopped for longer than their certificates counted. New files are all
 // that it takes, and no restart.
 func TestCertificatesThatEnded(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits in real time")
+	}
 	t.Parallel()
 	a, dir := newAuthority(t), t.TempDir()
 	a.write(dir, auth.DefaultNodeName)
@@ -286,6 +309,9 @@ func (a authority) writeEnded(dir, name string) {
 // The authority and all certificates are exchanged while a holder keeps 2,000
 // leases, and it loses none.
 func TestRotationLosesNoLease(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits in real time")
+	}
 	old, fresh := newAuthority(t), newAuthority(t)
 	nodes, clients := t.TempDir(), t.TempDir()
 	everywhere := func(do func(dir, name string)) {

@@ -22,7 +22,7 @@ var backupVerb = verb{
 	name:    "backup",
 	summary: "back up the cluster or a stopped node",
 	help: `
-A backup is one file with all keys, epochs and members, and no secrets. FILE is
+A backup is one file with all keys, epochs and members, but no TLS keys. FILE is
 replaced only after the backup is complete and verified. FILE can also be a
 device, a pipe, or '-' for standard output.
 

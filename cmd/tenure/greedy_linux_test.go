@@ -219,7 +219,7 @@ func attacks(t *testing.T) []*attack {
 	const (
 		hello    = "\x01tnr\x00\x21" + `{"Purpose":2,"ProtocolVersion":1}` // of the framed protocol
 		places   = "all 128 HTTP connections"                              // an eighth of the files
-		waiting  = "64 watches, queued acquires and backups are under way over HTTP"
+		waiting  = "64 watches, queued acquires and backups are in progress over HTTP"
 		memory   = "have at most 32768 KiB together"
 		page     = "must be from 1 to 1000"
 		listings = "listings at a time"

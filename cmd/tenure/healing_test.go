@@ -24,6 +24,9 @@ import (
 // leases and takes others. Who sees to it starts processes, with the same flags
 // always, and looks at /readyz. No lease is lost, and each time the cluster goes on.
 func TestNodesHealUnderLoad(t *testing.T) {
+	if testing.Short() {
+		t.Skip("restarts real nodes under load")
+	}
 	s := newServers(t)
 	s.programs[""] = binary(os.Environ())
 	for id := range s.addrs {

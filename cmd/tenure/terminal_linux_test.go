@@ -3,6 +3,7 @@ package main
 import (
 	"bytes"
 	"fmt"
+	"net/http"
 	"os"
 	osexec "os/exec"
 	"strings"
@@ -42,6 +43,9 @@ func TestRunOnATerminal(t *testing.T) {
 
 // A job that is stopped and not continued ends at the fence, all of it.
 func TestRunStaysStopped(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits for a real lease to expire")
+	}
 	cluster := startCluster(t, []string{"--nodes", "1", "--listen", "127.0.0.1:0"}, os.Environ())
 	t.Cleanup(func() { cluster.end(t.Fatalf) })
 	term := openPseudoTerminal(t)
@@ -98,6 +102,20 @@ func TestRunRestoresTheTerminal(t *testing.T) {
 		term.reads(want)
 		term.ends(shell, 0)
 	}
+}
+
+func TestBackupShowsProgressOnATerminal(t *testing.T) {
+	seen := make(chan struct{})
+	defer close(seen)
+	addr := fakeNode(t, func(w http.ResponseWriter, _ *http.Request) {
+		w.Write(make([]byte, 2<<20))
+		<-seen
+	})
+	term := openPseudoTerminal(t)
+	backup := term.run("tenure", "backup", os.DevNull, "--addr", addr)
+	term.reads("backing up: 2.0 MiB")
+	seen <- struct{}{}
+	term.ends(backup, 0)
 }
 
 // awaitState waits until a process is in a state, as /proc has it.

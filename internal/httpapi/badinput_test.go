@@ -84,7 +84,7 @@ func TestBadInput(t *testing.T) {
 		{"POST /v1/release", `{"owner":"r"}`, 400, `invalid tenures left out: must be an array of tenures, which may be empty`},
 		{"POST /v1/release", `{"owner":"r","tenures":[],"forget":"yes"}`, 400, `invalid forget given as string: must be true or false`},
 		{"POST /v1/release", `{"owner":"r","tenures":[{"key":"k","request_id":"a"}],"forget":true}`, 400,
-			`invalid tenures[0].request_id a: must be left out where forget is true: it takes an epoch to forget`},
+			`invalid tenures[0].request_id a: must be omitted if forget is true, which requires an epoch`},
 		{"POST /v1/release", `{"owner":"r","tenures":[{"key":"k","epoch":1,"successor":{}}]}`, 400, `k: invalid owner "": must be 1 to 256 bytes ` + text},
 		{"POST /v1/release", `{"owner":"r","tenures":[{"key":"k","epoch":1,"successor":{"owner":"s","ttl_ms":99}}]}`, 400, `k: invalid ttl_ms 99: must be from 100 to 3600000`},
 		{"POST /v1/forget", `{"owner":null,"key":"k","epoch":1}`, 400, `k: invalid owner "": must be 1 to 256 bytes ` + text},
@@ -93,8 +93,8 @@ func TestBadInput(t *testing.T) {
 		{"POST /v1/forget", `{"owner":"r"`, 400, `invalid body {"owner":"r" (unexpected end of JSON input): must be one JSON object and nothing after it`},
 		{"POST /v1/forget", `{"owner":"r","key":"k","epoch":1} {}`, 400,
 			`invalid body {"owner":"r","key":"k","epoch":1} {} (invalid character '{' after top-level value): must be one JSON object and nothing after it`},
-		{"POST /v1/acquire", `{"key":"k","owner":"r","ttl_ms":1000,"keys":[]}`, 400, `invalid key k: must be left out where keys are given`},
-		{"POST /v1/acquire", `{"request_id":"a","owner":"r","ttl_ms":1000,"keys":[]}`, 400, `invalid request_id a: must be left out where keys are given, which have one each`},
+		{"POST /v1/acquire", `{"key":"k","owner":"r","ttl_ms":1000,"keys":[]}`, 400, `invalid key k: must be omitted if keys is set`},
+		{"POST /v1/acquire", `{"request_id":"a","owner":"r","ttl_ms":1000,"keys":[]}`, 400, `invalid request_id a: must be omitted if keys is set: each key has its own`},
 		{"POST /v1/forget", strings.Repeat(" ", MaxBody+1), 413, `invalid body of more than 8388608 bytes: must be at most 8388608 bytes`},
 
 		// Membership.
@@ -106,10 +106,10 @@ func TestBadInput(t *testing.T) {
 		{"POST /v1/cluster", `{"largest_ttl_ms":288230376152011744}`, 400, `invalid largest_ttl_ms 288230376152011744: must be from 100 to 86400000`}, // 5 minutes and 2^58 ms
 
 		// Paths, methods and queries.
-		{"GET /v1", "", 404, `invalid path /v1: must be a path of the API, like /v1/leases`},
-		{"GET /v1/lease/k", "", 404, `invalid path /v1/lease/k: must be a path of the API, like /v1/leases`},
-		{"GET /v1//leases", "", 404, `invalid path /v1//leases: must be a path of the API, like /v1/leases`},
-		{"GET /v1/x/../leases", "", 404, `invalid path /v1/x/../leases: must be a path of the API, like /v1/leases`},
+		{"GET /v1", "", 404, `invalid path /v1: must be an API path such as /v1/leases`},
+		{"GET /v1/lease/k", "", 404, `invalid path /v1/lease/k: must be an API path such as /v1/leases`},
+		{"GET /v1//leases", "", 404, `invalid path /v1//leases: must be an API path such as /v1/leases`},
+		{"GET /v1/x/../leases", "", 404, `invalid path /v1/x/../leases: must be an API path such as /v1/leases`},
 		{"GET /v1/acquire", "", 405, `invalid method GET: must be POST for /v1/acquire`},
 		{"DELETE /v1/members", "", 405, `invalid method DELETE: must be GET or POST for /v1/members`},
 		{"PUT /v1/leases/k", "", 405, `invalid method PUT: must be GET for /v1/leases/k`},
@@ -120,8 +120,8 @@ func TestBadInput(t *testing.T) {
 		{"GET /v1/leases?prefix=" + long, "", 400, `invalid prefix 513 bytes, "kkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkk"...: must be at most 512 bytes`},
 		{"GET /v1/leases?prefix=a&prefix=b", "", 400, `invalid prefix b: must be given once`},
 		{"GET /v1/leases?page=2", "", 400, `invalid query parameter "page": must be one of prefix, owner, limit, cursor`},
-		{"GET /v1/leases/k?consistent=no", "", 400, `invalid query parameter "consistent": must be left out: there are none here`},
-		{"POST /v1/acquire?wait=1", "{}", 400, `invalid query parameter "wait": must be left out: there are none here`},
+		{"GET /v1/leases/k?consistent=no", "", 400, `invalid query parameter "consistent": must be omitted: this endpoint has no parameters`},
+		{"POST /v1/acquire?wait=1", "{}", 400, `invalid query parameter "wait": must be omitted: this endpoint has no parameters`},
 		{"GET /v1/leases?a;b", "", 400, `invalid query a;b: must be well formed: invalid semicolon separator in query`},
 		{"GET /v1/watch?key=", "", 400, `invalid key "": must be 1 to 512 bytes ` + text},
 		{"GET /v1/watch?key=a&prefix=b", "", 400, `invalid prefix b: must be left out where a key is given`},

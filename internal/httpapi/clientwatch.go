@@ -117,7 +117,7 @@ func (w *watching) once(ctx context.Context) error {
 	if w.failed != nil {
 		return w.failed
 	}
-	return interrupted(ctx, "", false, "the watch was cut off", err)
+	return interrupted(ctx, "", false, "the watch was disconnected", err)
 }
 
 // read reads the stream, and calls alive with every line.
@@ -154,7 +154,7 @@ func (w *watching) take(id, data string) error {
 	if data != "" {
 		var e Event
 		if err := json.Unmarshal([]byte(data), &e); err != nil {
-			return fmt.Errorf("an event can't be read: %w", err)
+			return fmt.Errorf("cannot decode an event: %w", err)
 		}
 		if err := w.deliver(e); err != nil {
 			w.failed = err

@@ -1,7 +1,7 @@
 // Package httpapi is the HTTP API of a node, for people, the command line and
 // other languages: its JSON objects, the server over any [Backend], and the
 // client of the command line.
-// docs/api.md lists what it can do.
+// docs/reference/http-api.md lists what it can do.
 //
 // # Requests
 //

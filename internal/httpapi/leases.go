@@ -128,9 +128,9 @@ func (b *AcquireRequest) asks(spans spans) ([]tenure.Ask, error) {
 	}
 	switch {
 	case b.Key != "":
-		return nil, invalid("key", shown([]byte(b.Key)), "left out where keys are given")
+		return nil, invalid("key", shown([]byte(b.Key)), "omitted if keys is set")
 	case b.RequestID != "":
-		return nil, invalid("request_id", shown([]byte(b.RequestID)), "left out where keys are given, which have one each")
+		return nil, invalid("request_id", shown([]byte(b.RequestID)), "omitted if keys is set: each key has its own")
 	}
 	asks := make([]tenure.Ask, len(b.Keys))
 	for i, k := range b.Keys {
@@ -168,7 +168,7 @@ func (s *server) release(ctx context.Context, r *request, body *ReleaseRequest) 
 	endings := make([]tenure.Ending, len(body.Tenures))
 	for i, t := range body.Tenures {
 		if body.Forget && t.RequestID != "" {
-			return nil, invalid(fmt.Sprintf("tenures[%d].request_id", i), shown([]byte(t.RequestID)), "left out where forget is true: it takes an epoch to forget")
+			return nil, invalid(fmt.Sprintf("tenures[%d].request_id", i), shown([]byte(t.RequestID)), "omitted if forget is true, which requires an epoch")
 		}
 		endings[i] = tenure.Ending{Key: t.Key, Epoch: uint64(t.Epoch), RequestID: t.RequestID}
 		if next := t.Successor; next != nil {
@@ -229,7 +229,7 @@ func (s *server) many(results []tenure.Result, want int) (any, error) {
 }
 
 func miscounted(got, want int) error {
-	return &tenure.UnavailableError{MaybeApplied: true, Reason: fmt.Sprintf("the node gave %d results for %d items", got, want)}
+	return &tenure.UnavailableError{MaybeApplied: true, Reason: fmt.Sprintf("the node returned %d results for %d items", got, want)}
 }
 
 // spans are the lengths of time in a request, and what of it is checked before
@@ -365,7 +365,7 @@ func (c *Client) results(ctx context.Context, what call, want int) ([]Result, er
 		return nil, err
 	}
 	if got := len(answer.Results); got != want {
-		return nil, &tenure.UnavailableError{MaybeApplied: true, Reason: "the answer has " + strconv.Itoa(got) + " results for " + strconv.Itoa(want) + " items"}
+		return nil, &tenure.UnavailableError{MaybeApplied: true, Reason: "the response has " + strconv.Itoa(got) + " results for " + strconv.Itoa(want) + " items"}
 	}
 	return answer.Results, nil
 }

@@ -151,7 +151,7 @@ func (s *server) enterLong() (leave func(), err error) {
 	case s.long <- struct{}{}:
 		return func() { <-s.long }, nil
 	default:
-		return nil, &tenure.UnavailableError{Reason: fmt.Sprintf("%d watches, queued acquires and backups are under way over HTTP, the most that this node serves: try another node, or later", cap(s.long))}
+		return nil, &tenure.UnavailableError{Reason: fmt.Sprintf("%d watches, queued acquires and backups are in progress over HTTP, which is the limit: retry later or on another node", cap(s.long))}
 	}
 }
 
@@ -330,7 +330,7 @@ func (s *server) find(r *http.Request) (*route, string, error) {
 		}
 	}
 	if methods == nil {
-		return nil, "", refusedWith(http.StatusNotFound, "path", shown([]byte(path)), "a path of the API, like /v1/leases")
+		return nil, "", refusedWith(http.StatusNotFound, "path", shown([]byte(path)), "an API path such as /v1/leases")
 	}
 	slices.Sort(methods)
 	refusal := refusedWith(http.StatusMethodNotAllowed, "method", shown([]byte(r.Method)), fmt.Sprintf("%s for %s", strings.Join(methods, " or "), shown([]byte(path))))
@@ -345,7 +345,7 @@ func query(r *request, names ...string) (url.Values, error) {
 	if err != nil {
 		return nil, invalid("query", shown([]byte(r.URL.RawQuery)), "well formed: "+err.Error())
 	}
-	bound := "left out: there are none here"
+	bound := "omitted: this endpoint has no parameters"
 	if len(names) > 0 {
 		bound = "one of " + strings.Join(names, ", ")
 	}
@@ -363,10 +363,10 @@ func query(r *request, names ...string) (url.Values, error) {
 // admit refuses what a page in a browser sends; see the package's comment.
 func (s *server) admit(r *http.Request) error {
 	if origin := r.Header.Get("Origin"); origin != "" {
-		return refusedWith(http.StatusForbidden, "Origin header", strconv.Quote(origin), "left out: the API is for programs, not for pages in a browser")
+		return refusedWith(http.StatusForbidden, "Origin header", strconv.Quote(origin), "omitted: web pages cannot call the API")
 	}
 	if onLoopback(r) && !s.knows(r.Host) {
-		return refusedWith(http.StatusForbidden, "Host header", strconv.Quote(r.Host), "an IP address, localhost, or the advertised name, over a loopback connection")
+		return refusedWith(http.StatusForbidden, "Host header", strconv.Quote(r.Host), "an IP address, localhost, the advertised name or a name in --http-host, over a loopback connection")
 	}
 	return nil
 }

@@ -4,10 +4,17 @@ package browser
 
 import (
 	"context"
+	"flag"
 	"fmt"
 	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"os"
 	"os/exec"
+	"path/filepath"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -20,108 +27,146 @@ import (
 	"example.com/tenure/node"
 )
 
-// TestPage looks at a cluster with 100,000 leases: on a phone, in the dark, and
-// while a key changes hands.
+var screenshots = flag.String("screenshots", "", "directory to write screenshots to")
+
+// TestPage follows an incident through a proxy that serves the page under a prefix.
 func TestPage(t *testing.T) {
-	program, err := exec.LookPath("chromium")
-	if err != nil {
-		t.Skip("no chromium on this machine's PATH")
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
-	defer cancel()
-	n := openNode(t, ctx)
-	fill(t, ctx, n, 100_000)
+	b := openBrowser(t)
+	n := openNode(t, b.ctx)
+	var proxyDown atomic.Bool
+	forward := http.StripPrefix("/tenure", httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: n.Addr()}))
+	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if proxyDown.Load() {
+			w.WriteHeader(http.StatusBadGateway)
+			return
+		}
+		forward.ServeHTTP(w, r)
+	}))
+	defer proxy.Close()
+	b.run(chromedp.EmulateViewport(1100, 600), chromedp.Navigate(proxy.URL+"/tenure/"))
 
-	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath(program), chromedp.Flag("disable-background-networking", true))
-	if os.Geteuid() == 0 {
-		options = append(options, chromedp.NoSandbox) // it does not start as root otherwise
-	}
-	ctx, cancel = chromedp.NewExecAllocator(ctx, options...)
-	defer cancel()
-	ctx, cancel = chromedp.NewContext(ctx)
-	defer cancel()
+	// The page recovers from a proxy error without a reload.
+	proxyDown.Store(true)
+	b.await("#offline", "Cannot refresh .HTTP 502")
+	b.screenshot("offline")
+	r1, r2 := join(t, b.ctx, n, "r1"), join(t, b.ctx, n, "r2")
+	proxyDown.Store(false)
+	b.await("#fleets tr", "books 2 6 0 healthy")
+	b.run(chromedp.WaitNotVisible("#offline"))
+	b.screenshot("cluster")
 
-	var width, found int
-	var text string // colour
-	err = chromedp.Run(ctx,
-		emulation.SetEmulatedMedia().WithFeatures([]*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: "dark"}}),
-		chromedp.EmulateViewport(390, 800),
-		chromedp.Navigate("http://"+n.Addr()+"/?prefix=tenant-0"),
-		chromedp.WaitVisible(`#found`),
-		chromedp.Evaluate(`document.documentElement.scrollWidth`, &width),
-		chromedp.Evaluate(`document.querySelectorAll("#found tbody tr").length`, &found),
-		chromedp.Evaluate(`getComputedStyle(document.body).color`, &text),
-		chromedp.WaitReady(`#feed:empty`),
-	)
-	if err != nil {
+	// Links lead from the cluster to a tenant.
+	b.follow("#fleets a")
+	b.await("#fleets tr", "r2 3 running")
+	b.screenshot("fleet")
+	b.follow(`#fleets a[href$="r1"]`)
+	b.follow("#found a")
+	b.await("nav", "Fleet books . Replica r1 . books/t/")
+	if err := fleet.Cordon(b.ctx, n, "books", "r1"); err != nil {
 		t.Fatal(err)
 	}
-	if width > 390 {
-		t.Errorf("the page is %d pixels wide on a phone of 390", width)
-	}
-	if text != "rgb(255, 255, 255)" {
-		t.Errorf("in the dark the text is %s, want white", text)
-	}
-	if found != 100 {
-		t.Errorf("%d leases are shown, want the first 100", found)
-	}
+	b.await("#changes tr", `r1/\S+ r2/\S+ \d+ handover: cordoned`)
+	b.await(".timeline", `r1/\S+ .*r2/`)
+	b.screenshot("tenant")
 
-	// A takeover appears while one looks. The watch may begin a moment after
-	// the page is there, so there are several.
-	seen := make(chan error, 1)
-	var change string
-	go func() { seen <- chromedp.Run(ctx, chromedp.Text(`#changes tr`, &change, chromedp.NodeVisible)) }()
-	for i := 0; ; i++ {
-		acquire(t, ctx, n, fmt.Sprintf("successor/%d", i), []string{fmt.Sprintf("moved-%d", i)})
-		select {
-		case err := <-seen:
-			if err != nil {
-				t.Fatal(err)
-			}
-			t.Logf("seen: %s", change)
-			watchFleet(t, ctx, n)
-			return
-		case <-time.After(100 * time.Millisecond):
-		}
+	// A stopped fleet stays on the page, among many other keys.
+	r1.Close()
+	r2.Close()
+	fill(t, b.ctx, n, 100_000)
+	b.follow("h1 a")
+	b.await("#fleets tr.bad", "books 0 6 0 no replica is running, 6 unserved")
+	b.follow("#fleets a")
+	b.screenshot("stopped")
+
+	var width int
+	var color string
+	b.run(
+		emulation.SetEmulatedMedia().WithFeatures([]*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: "dark"}}),
+		chromedp.EmulateViewport(390, 800),
+		chromedp.SendKeys(`[name="key"]`, "acme", chromedp.ByQuery),
+	)
+	b.follow("#find button")
+	b.await("#found tr", `books/t/acme \d+ free`)
+	b.follow("#found a")
+	b.run(chromedp.Evaluate(`document.documentElement.scrollWidth`, &width), chromedp.Evaluate(`getComputedStyle(document.body).color`, &color))
+	b.screenshot("phone")
+	if width > 390 || color != "rgb(255, 255, 255)" {
+		t.Errorf("on a dark screen of 390 pixels, the page is %d wide and its text is %s", width, color)
 	}
 }
 
-// watchFleet looks at a fleet of two replicas while one is cordoned: the page says what
-// is where, and why it moved, without being loaded anew.
-func watchFleet(t *testing.T, ctx context.Context, n *node.Node) {
-	const tenants = 8
-	var names []string
-	for i := range tenants {
-		names = append(names, fmt.Sprintf("t%d", i))
+type browser struct {
+	t   *testing.T
+	ctx context.Context
+}
+
+func openBrowser(t *testing.T) browser {
+	program, err := exec.LookPath("chromium")
+	if err != nil || testing.Short() {
+		t.Skip("needs chromium, and is not short")
 	}
-	for _, replica := range []string{"r1", "r2"} {
-		f, err := fleet.Join(ctx, fleet.Config[int]{
-			Name: "books", Cluster: n, Replica: replica, Tenants: fleet.Fixed(names...),
-			Open: func(context.Context, string, *holder.Lease) (int, error) { return 0, nil },
-		})
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { f.Close() })
+	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath(program), chromedp.WSURLReadTimeout(time.Minute),
+		chromedp.Flag("disable-background-networking", true), chromedp.Flag("no-proxy-server", true),
+		chromedp.Flag("host-resolver-rules", "MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"))
+	if os.Geteuid() == 0 {
+		options = append(options, chromedp.NoSandbox) // it does not start as root otherwise
 	}
-	// says waits until the page has a line of the fleet's table.
-	says := func(line string) {
-		t.Helper()
-		script := fmt.Sprintf(`[...document.querySelectorAll("#fleets tr")].some(row => row.innerText.replace(/\s+/g, " ").trim().startsWith(%q))`, line)
-		if err := chromedp.Run(ctx, chromedp.Poll(script, nil, chromedp.WithPollingTimeout(time.Minute))); err != nil {
-			t.Fatalf("the page doesn't say %q: %v", line, err)
-		}
+	ctx, cancel := context.WithTimeout(context.Background(), 4*time.Minute)
+	t.Cleanup(cancel)
+	ctx, cancel = chromedp.NewExecAllocator(ctx, options...)
+	t.Cleanup(cancel)
+	ctx, cancel = chromedp.NewContext(ctx)
+	t.Cleanup(cancel)
+	return browser{t, ctx}
+}
+
+func (b browser) run(actions ...chromedp.Action) {
+	b.t.Helper()
+	if err := chromedp.Run(b.ctx, actions...); err != nil {
+		b.t.Fatal(err)
 	}
-	says("r2 4 serves")
-	if err := fleet.Cordon(ctx, n, "books", "r1"); err != nil {
+}
+
+// follow clicks the first matching element and waits for the next page.
+func (b browser) follow(selector string) {
+	b.t.Helper()
+	if _, err := chromedp.RunResponse(b.ctx, chromedp.Evaluate(fmt.Sprintf(`document.querySelector(%q).click()`, selector), nil)); err != nil {
+		b.t.Fatalf("clicking %s: %v", selector, err)
+	}
+}
+
+// await waits until the text of a matching element matches a pattern.
+func (b browser) await(selector, pattern string) {
+	b.t.Helper()
+	script := fmt.Sprintf(`[...document.querySelectorAll(%q)].some(e => RegExp(%q).test(e.innerText.replace(/\s+/g, " ")))`, selector, pattern)
+	if err := chromedp.Run(b.ctx, chromedp.Poll(script, nil, chromedp.WithPollingInterval(100*time.Millisecond), chromedp.WithPollingTimeout(time.Minute))); err != nil {
+		var text string
+		b.run(chromedp.Evaluate(`document.body.innerText`, &text))
+		b.t.Fatalf("no %s matches %q: %v\n%s", selector, pattern, err, text)
+	}
+}
+
+func (b browser) screenshot(name string) {
+	if *screenshots == "" {
+		return
+	}
+	var png []byte
+	b.run(chromedp.FullScreenshot(&png, 100))
+	if err := os.WriteFile(filepath.Join(*screenshots, name+".png"), png, 0o644); err != nil {
+		b.t.Fatal(err)
+	}
+}
+
+func join(t *testing.T, ctx context.Context, n *node.Node, replica string) *fleet.Fleet[int] {
+	f, err := fleet.Join(ctx, fleet.Config[int]{
+		Name: "books", Cluster: n, Replica: replica, Tenants: fleet.Fixed("acme", "birch", "cedar", "delta", "ember", "fjord"),
+		Open: func(context.Context, string, *holder.Lease) (int, error) { return 0, nil },
+	})
+	if err != nil {
 		t.Fatal(err)
 	}
-	says("r1 0 cordoned")
-	says("r2 8 serves")
-	why := `[...document.querySelectorAll("#changes tr")].some(row => /moved: cordoned\s+books\/t\//.test(row.innerText))`
-	if err := chromedp.Run(ctx, chromedp.Poll(why, nil, chromedp.WithPollingTimeout(time.Minute))); err != nil {
-		t.Errorf("the page doesn't say why a tenant moved: %v", err)
-	}
+	t.Cleanup(func() { f.Close() })
+	return f
 }
 
 func openNode(t *testing.T, ctx context.Context) *node.Node {
