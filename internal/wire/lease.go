@@ -151,10 +151,11 @@ func AppendLeaseAnswer(dst []byte, commands []fsm.Command, results []tenure.Resu
 	return dst
 }
 
-// commonFailure returns the error of a batch that is unavailable as a whole, as at a
-// leader change. Encoding it for each command would cost far more than granting them.
+// commonFailure returns the error of a large batch that is unavailable as a whole, as at
+// a leader change. Encoding it for each command would cost far more than granting them.
 func commonFailure(results []tenure.Result) error {
-	if len(results) < 2 {
+	const largeBatch = 16
+	if len(results) < largeBatch {
 		return nil
 	}
 	first, _ := results[0].Err.(*tenure.UnavailableError)
