@@ -1,31 +1,48 @@
-package node_test
+package node
 
 import (
-	"sync/atomic"
+	"errors"
 	"testing"
-	"time"
+	"testing/synctest"
 
+	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
-
-	"example.com/tenure/node"
 )
 
-// An entry commits after Raft has begun to shut down. In about a quarter of the
-// runs Raft then drops its future, and synctest reports a goroutine that waits for it.
+// blockedFSM applies nothing until it is released.
+type blockedFSM struct {
+	raft.FSM
+	release chan struct{}
+}
+
+func (f blockedFSM) Apply(*raft.Log) any {
+	<-f.release
+	return nil
+}
+
+// Raft does not fail the future of a committed entry when it shuts down. If the
+// wait for it did not end, synctest would report a deadlock.
 func TestCommitDuringShutdownLeaksNothing(t *testing.T) {
-	onSite(t, "slow disk", func(s *site) {
-		var delay atomic.Int64
-		disk := tappedStorage{node.MemoryStorage(), func(*raft.Log) { time.Sleep(time.Duration(delay.Swap(0))) }}
-		s.change = func(_ string, cfg *node.Config) { cfg.Storage = disk }
-		s.list("n1")
-		for range 40 {
-			s.start("n1")
-			s.grants("n1")
-			delay.Store(int64(400 * time.Millisecond))
-			if _, err := acquire(within(s.T, time.Millisecond), s.nodes["n1"], time.Now().String(), "o", "1", time.Minute, 0); err == nil {
-				s.Fatal("the write was not delayed")
-			}
-			s.kill("n1")
+	synctest.Test(t, func(t *testing.T) {
+		config, store, state := raft.DefaultConfig(), raft.NewInmemStore(), blockedFSM{release: make(chan struct{})}
+		defer close(state.release)
+		config.LocalID, config.Logger = "n1", hclog.NewNullLogger()
+		addr, transport := raft.NewInmemTransport("")
+		r, err := raft.NewRaft(config, state, store, store, raft.NewInmemSnapshotStore(), transport)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := r.BootstrapCluster(raft.Configuration{Servers: []raft.Server{{ID: "n1", Address: addr}}}).Error(); err != nil {
+			t.Fatal(err)
+		}
+		<-r.LeaderCh()
+		n := &Node{closed: make(chan struct{})}
+		result := (&proposer{node: n, raft: r}).propose([]byte("entry"))
+		synctest.Wait()
+		r.Shutdown()
+		close(n.closed)
+		if got := <-result; !errors.Is(got.Err, raft.ErrRaftShutdown) || !got.MaybeApplied {
+			t.Errorf("got %+v, want an unknown outcome after the shutdown", got)
 		}
 	})
 }
