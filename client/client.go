@@ -144,7 +144,7 @@ func (c *Client) Get(ctx context.Context, key string) (tenure.View, error) {
 // be reached, and else to a node that passes requests on.
 func (c *Client) endpoint(ctx context.Context) (route.Endpoint, error) {
 	if err := ctx.Err(); err != nil { // which says nothing of any node
-		return nil, &tenure.UnavailableError{Reason: "the call had ended before it was sent", Err: err}
+		return nil, &tenure.UnavailableError{Reason: "the call was cancelled before it was sent", Err: err}
 	}
 	addr, forward := c.choose()
 	conn, node, err := c.conns.Get(ctx, addr)

@@ -224,7 +224,7 @@ const (
 	mostBlind = 5 // answers
 )
 
-var errOutdated = errors.New("the node has heard of no leader for long")
+var errOutdated = errors.New("the node has had no recent contact with a leader")
 
 // outdated reports whether the node of the watch has an old view and the one that is read
 // from a newer one. Where no node has, because nobody leads, the watch misses nothing.
@@ -247,7 +247,7 @@ func (w *watch) outdated(ctx context.Context) bool {
 // ended returns why Next ends: that the watch or the client was closed, or err.
 func (w *watch) ended(err error) error {
 	if w.life.Err() != nil || w.client.life.Err() != nil {
-		return &tenure.UnavailableError{Reason: "the watch is over", Err: fmt.Errorf("%w: %w", tenure.ErrStopped, errClosed)}
+		return &tenure.UnavailableError{Reason: "the watch is closed", Err: fmt.Errorf("%w: %w", tenure.ErrStopped, errClosed)}
 	}
 	return err
 }

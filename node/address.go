@@ -74,7 +74,7 @@ func (m *membership) greeted(peer wire.Hello) {
 		return // it does not know yet where it is itself
 	}
 	if self := m.node.identity(); peer.NodeID == self.ID && peer.Incarnation == self.Incarnation && peer.Addr != m.node.Addr() {
-		m.log.Error("another process was started with a copy of this node's data folder: stop it for good", "addr", peer.Addr)
+		m.log.Error("another process was started with a copy of this node's data directory: stop that process and retire the copy", "addr", peer.Addr)
 	}
 }
 
@@ -158,7 +158,7 @@ func (m *membership) meet(timeout time.Duration) {
 // lookAt asks who is at an address, and notes it.
 func (m *membership) lookAt(ctx context.Context, addr string) (*wire.Identity, error) {
 	if strings.HasSuffix(addr, nowhere) {
-		return nil, errors.New("nobody is there") // and no name server need be asked
+		return nil, errors.New("the member's new address is not known yet") // and no name server need be asked
 	}
 	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
 	defer cancel()
@@ -175,8 +175,8 @@ func (m *membership) lookAt(ctx context.Context, addr string) (*wire.Identity, e
 }
 
 // errCopied is why a node stops whose data another process uses, too.
-var errCopied = errors.New("another process runs with a copy of this node's data folder, and was there first: stop one of the two for good; " +
-	"a node of its own needs an id and an empty folder of its own")
+var errCopied = errors.New("another process runs with a copy of this node's data directory: stop one of them permanently; " +
+	"a new node needs its own id and an empty directory")
 
 // copied says that another process has this node's data. Two of them would vote
 // in one name. The one at the address that the cluster has may go on.
@@ -250,7 +250,7 @@ func (m *membership) tellAddress(missing *int) (known bool, err error) {
 	self, now := m.node.identity(), m.node.Addr()
 	i := slices.IndexFunc(members, func(o tenure.Member) bool { return o.ID == self.ID && o.Incarnation == self.Incarnation })
 	if i < 0 {
-		return false, errors.New("it is no member")
+		return false, errors.New("this node is not a member")
 	}
 	listed := members[i]
 	if listed.Addr == now {
@@ -270,7 +270,7 @@ func (m *membership) tellAddress(missing *int) (known bool, err error) {
 	}
 	*missing++
 	if *missing < lookPatience && self.Addr != listed.Addr && !strings.HasSuffix(listed.Addr, nowhere) {
-		return false, fmt.Errorf("it has %s, where this node is not found", listed.Addr)
+		return false, fmt.Errorf("this node is not reachable at its listed address %s", listed.Addr)
 	}
 	err = m.node.join(ctx, &wire.Join{ID: self.ID, Incarnation: self.Incarnation, Addr: now, Nonvoter: !listed.Voter}, 1)
 	var refused *tenure.InvalidError

@@ -34,7 +34,7 @@ func (m *membership) admit(ctx context.Context, r *raft.Raft, ask *wire.Join) er
 	case told && present.ID != server:
 		return &tenure.InvalidError{Field: "id", Value: who.ID, Bound: "that of a node with empty data: this one was removed from the cluster"}
 	case !told && present.ID == server && present.Suffrage == raft.Voter && who.Promise.To.Round == 0:
-		return &tenure.InvalidError{Field: "id", Value: who.ID, Bound: "that of a node with the data that it had, or none: this is from before it got its vote, so empty it"}
+		return &tenure.InvalidError{Field: "id", Value: who.ID, Bound: "that of a node with current or empty data: this directory predates the node's promotion to voter, so empty it"}
 	case present.ID != server && m.alone():
 		return errAlone(m.cfg.ID)
 	case present.ID != server && who.Alone:
@@ -65,7 +65,7 @@ func (m *membership) admit(ctx context.Context, r *raft.Raft, ask *wire.Join) er
 	if err != nil {
 		// Also where Raft surely refused the vote: the node was let in.
 		return &tenure.UnavailableError{MaybeApplied: true, Err: err,
-			Reason: fmt.Sprintf("the node at %s was let in, but may have got no vote: then it stays a nonvoter until it joins again", ask.Addr)}
+			Reason: fmt.Sprintf("the node at %s was added, but its promotion may have failed: in that case it stays a nonvoter until it joins again", ask.Addr)}
 	}
 	return nil
 }
@@ -93,12 +93,12 @@ func (m *membership) enlist(ctx context.Context, r *raft.Raft, c raft.Configurat
 	}
 	if at := string(present.Address); present.ID == server && m.runsAt(ctx, at, who) {
 		return &tenure.InvalidError{Field: doubledField, Value: fmt.Sprintf("%q", who.ID),
-			Bound: fmt.Sprintf("that of one process: the member runs at %s, so the node at %s has a copy of its data folder", at, ask.Addr)}
+			Bound: fmt.Sprintf("that of one process: the member runs at %s, so the node at %s has a copy of its data directory", at, ask.Addr)}
 	}
 	if err := m.vacate(ctx, r, who.ID, ask.Addr); err != nil {
 		return err
 	}
-	m.log.Info("letting a node in", "node", who.ID, "addr", ask.Addr, "nonvoter", ask.Nonvoter)
+	m.log.Info("adding a member", "node", who.ID, "addr", ask.Addr, "nonvoter", ask.Nonvoter)
 	return m.node.alter(ctx, func(c raft.Configuration) (raft.IndexFuture, error) {
 		if now, _ := find(c, who.ID); now.ID != present.ID && now.ID != server && (now.ID != "" || who.ClusterID != "") {
 			return nil, errOvertaken
@@ -118,7 +118,7 @@ func (m *membership) runsAt(ctx context.Context, addr string, who *wire.Identity
 
 // errOvertaken is why a node is not let in whose id was removed, or went to another
 // data folder, since its join began.
-var errOvertaken = &tenure.UnavailableError{Reason: "another change of the members came first"}
+var errOvertaken = &tenure.UnavailableError{Reason: "a concurrent membership change came first: retry"}
 
 // tell tells the node at the address to which cluster it belongs; "" if that only counts on
 // it so far.
@@ -134,7 +134,7 @@ func (m *membership) tell(ctx context.Context, who *wire.Identity, addr, cluster
 func (m *membership) examine(ctx context.Context, ask *wire.Join) (*wire.Identity, error) {
 	who, err := m.lookAt(ctx, ask.Addr)
 	if err != nil {
-		return nil, &tenure.UnavailableError{Reason: fmt.Sprintf("the node at %s does not answer", ask.Addr), Err: err}
+		return nil, &tenure.UnavailableError{Reason: fmt.Sprintf("the node at %s does not respond", ask.Addr), Err: err}
 	}
 	refuse := func(field, value, bound string) (*wire.Identity, error) {
 		return nil, &tenure.InvalidError{Field: field, Value: value, Bound: bound}
@@ -143,12 +143,12 @@ func (m *membership) examine(ctx context.Context, ask *wire.Join) (*wire.Identit
 	case who.ID != ask.ID:
 		return refuse("id", ask.ID, fmt.Sprintf("%s, which is the id of the node at %s", who.ID, ask.Addr))
 	case ask.Incarnation != "" && who.Incarnation != ask.Incarnation:
-		return refuse("addr", ask.Addr, "the address of the node that asks: another node answers there")
+		return refuse("addr", ask.Addr, "the address of the joining node: another node responds there")
 	case who.ClusterID != "" && who.ClusterID != m.node.identity().ClusterID:
 		return refuse("addr", ask.Addr, "the address of a node with empty data: that one belongs to cluster "+who.ClusterID)
 	}
 	if version := m.machine.Version(); who.Version < version {
-		return refuse("version", fmt.Sprint(who.Version), fmt.Sprintf("%d or more, to which the cluster was finalized: the node at %s runs an old program", version, ask.Addr))
+		return refuse("version", fmt.Sprint(who.Version), fmt.Sprintf("%d or more, to which the cluster was finalized: the node at %s runs an older release", version, ask.Addr))
 	}
 	return who, nil
 }
@@ -167,7 +167,7 @@ const lostAfter = 5 * time.Second
 func (m *membership) replace(ctx context.Context, r *raft.Raft, c raft.Configuration, lost raft.Server) error {
 	id, _ := splitServerID(lost.ID)
 	if lost.ID == m.node.identity().serverID() {
-		return &tenure.InvalidError{Field: "id", Value: id, Bound: "an id that no member has: the member of that name runs, and leads"}
+		return &tenure.InvalidError{Field: "id", Value: id, Bound: "an id that no member has: the current leader has this id"}
 	}
 	return m.node.alter(ctx, func(c raft.Configuration) (raft.IndexFuture, error) {
 		if now, _ := find(c, id); now.ID != lost.ID {
@@ -176,7 +176,7 @@ func (m *membership) replace(ctx context.Context, r *raft.Raft, c raft.Configura
 		if err := m.checkLost(ctx, c, lost.ID); err != nil {
 			return nil, err
 		}
-		m.log.Warn("a member lost its data: it is removed, and the node that came back under its id is let in", "node", id, "lost", lost.ID)
+		m.log.Warn("replacing a member that lost its data", "node", id, "lost", lost.ID)
 		return r.RemoveServer(lost.ID, 0, remaining(ctx)), nil
 	})
 }
@@ -190,8 +190,8 @@ func (m *membership) checkLost(ctx context.Context, c raft.Configuration, member
 	id, _ := splitServerID(member)
 	for by, silence := range silences {
 		if silence < lostAfter {
-			return &tenure.InvalidError{Field: "id", Value: id, Bound: fmt.Sprintf("an id that no member has: %s heard of a member %s with another data folder %v ago; "+
-				"stop one of the two, and if that member's data is lost, this node takes its place once nobody has heard of it for %v", by, id, silence.Round(time.Millisecond), lostAfter)}
+			return &tenure.InvalidError{Field: "id", Value: id, Bound: fmt.Sprintf("an id that no member has: %s heard of a member %s with another data directory %v ago; "+
+				"stop one of them; if that member's data is lost, this node replaces it after %v without contact", by, id, silence.Round(time.Millisecond), lostAfter)}
 		}
 	}
 	return nil
@@ -222,7 +222,7 @@ func (m *membership) askOthers(ctx context.Context, c raft.Configuration, server
 	if len(silences) <= voters/2 {
 		id, _ := splitServerID(server)
 		return nil, &tenure.InvalidError{Field: "id", Value: id,
-			Bound: fmt.Sprintf("that of a node without which there is a quorum: %d of the %d other voters answer now, and it takes a majority", len(silences), voters)}
+			Bound: fmt.Sprintf("that of a node without which there is a quorum: %d of the %d other voters respond, and a majority is required", len(silences), voters)}
 	}
 	return silences, nil
 }
@@ -239,7 +239,7 @@ func (m *membership) askSilence(ctx context.Context, voter raft.Server, of raft.
 		return 0, err
 	}
 	if who.ClusterID == "" || serverID(who.ID, who.Incarnation) != voter.ID {
-		return 0, errors.New("it has lost its data, and votes no more")
+		return 0, errors.New("it has lost its data and cannot vote")
 	}
 	err = m.conns.Ask(ctx, string(voter.Address), wire.OpSilence, of, &silence)
 	return silence, err
@@ -271,7 +271,7 @@ func (m *membership) vacate(ctx context.Context, r *raft.Raft, id, addr string) 
 	return m.node.alter(ctx, func(c raft.Configuration) (raft.IndexFuture, error) {
 		for _, s := range c.Servers {
 			if of, _ := splitServerID(s.ID); of != id && string(s.Address) == addr {
-				m.log.Warn("a member is not at its address any more, another one is", "member", of, "addr", addr, "other", id)
+				m.log.Warn("another node now uses a member's address", "member", of, "addr", addr, "other", id)
 				return r.AddNonvoter(s.ID, raft.ServerAddress(of+nowhere), 0, remaining(ctx)), nil // a voter keeps its vote
 			}
 		}

@@ -87,7 +87,7 @@ func (m *membership) tryToEnter(complete *time.Time) error {
 		return refused
 	}
 	if m.cfg.Join != "" {
-		return fmt.Errorf("this node is not a member yet: %s does not let it in: %s", m.cfg.Join, outcome.Reason(missing))
+		return fmt.Errorf("this node is not a member yet: %s has not admitted it: %s", m.cfg.Join, outcome.Reason(missing))
 	}
 	place := m.place()
 	switch {
@@ -105,7 +105,7 @@ func (m *membership) tryToEnter(complete *time.Time) error {
 		return errAwaitsInit
 	}
 	if wait := m.cfg.raftTimeout() + bootstrapTimeouts*m.cfg.ElectionTimeout; time.Since(*complete) < wait+time.Duration(place)*bootstrapTurn {
-		return fmt.Errorf("all listed nodes are there and empty: they bootstrap a cluster unless one that had them calls within %v", wait)
+		return fmt.Errorf("all listed nodes are up and empty: they bootstrap a cluster unless an existing one contacts them within %v", wait)
 	}
 	if err := m.tryBootstrap(named); err != nil {
 		return fmt.Errorf("the cluster is not bootstrapped: %w", err)
@@ -142,8 +142,8 @@ func (m *membership) askDoors() error {
 		}
 		refused = cmp.Or(refused, fmt.Errorf("%s: %s", addr, outcome.Reason(err)))
 	}
-	return fmt.Errorf("a cluster counts on this node, and none of the members that it knows lets it in (%w): start it with the address of another member to join, "+
-		"or, if no node of that cluster will ever run again, with an empty data folder", refused)
+	return fmt.Errorf("this node belongs to an existing cluster, but no known member has admitted it (%w): start it with the address of another member to join, "+
+		"or, if no node of that cluster will ever run again, with an empty data directory", refused)
 }
 
 // askNamed asks the nodes that the config names who they are, as ask does. The error says
@@ -183,7 +183,7 @@ func (m *membership) alone() bool { return len(m.cfg.Peers) == 1 && m.place() ==
 // errAlone is why a node that lists itself alone is in no cluster with others.
 func errAlone(id string) error {
 	return &tenure.InvalidError{Field: "peers", Value: id + " alone",
-		Bound: fmt.Sprintf("a list that has another node of the cluster, too, which %s could ask if it ever lost its data: start %s with such a list", id, id)}
+		Bound: fmt.Sprintf("a list that includes another member, so that %s can rejoin if it loses its data: start %s with such a list", id, id)}
 }
 
 // listHash is the same on nodes that have the same list of peers.
@@ -223,7 +223,7 @@ func (m *membership) ask(op byte, request any) ([]*wire.Identity, error) {
 		asked.Go(func() {
 			who := &wire.Identity{}
 			if err := m.conns.Ask(ctx, p.Addr, op, request, who); err != nil {
-				errs[i] = fmt.Errorf("%s at %s does not answer: %s", p.ID, p.Addr, outcome.Reason(err))
+				errs[i] = fmt.Errorf("%s at %s does not respond: %s", p.ID, p.Addr, outcome.Reason(err))
 				return
 			}
 			m.contacts.heard(wire.Hello{NodeID: who.ID, Incarnation: who.Incarnation, Addr: who.Addr})
@@ -249,7 +249,7 @@ func (m *membership) ask(op byte, request any) ([]*wire.Identity, error) {
 func (m *membership) objection(p Peer, who *wire.Identity) error {
 	switch {
 	case who.ID != p.ID:
-		return fmt.Errorf("at %s is node %s, where %s is listed: correct the list", p.Addr, who.ID, p.ID)
+		return fmt.Errorf("the node at %s has id %s, but %s is listed: correct the list", p.Addr, who.ID, p.ID)
 	case p.ID == m.cfg.ID && who.Process != m.process:
 		return fmt.Errorf("two processes are called %s, this one and the one at %s: stop one of them, or give it another id", p.ID, p.Addr)
 	case who.List != m.listHash() && who.ClusterID == "":
@@ -279,7 +279,7 @@ func (m *membership) tryBootstrap(listed []*wire.Identity) error {
 	c := bootstrap.Propose(promises, fresh)
 	accepted, err := m.proposeCluster(&wire.Bootstrap{Number: attempt.Number, Cluster: *c})
 	if accepted < c.Majority() {
-		return fmt.Errorf("%d of the %d nodes that began to bootstrap cluster %s agree, and it takes %d: %w; if their data is lost, empty the data folders of all listed nodes, which hold nothing yet",
+		return fmt.Errorf("%d of the %d nodes that began to bootstrap cluster %s agree, and %d are required: %w; if their data is lost, empty the data directories of all listed nodes, which hold nothing yet",
 			accepted, len(c.Members), c.ID, c.Majority(), err)
 	}
 	m.log.Info("the cluster is bootstrapped", "cluster", c.ID, "nodes", len(c.Members), "epoch_base", c.EpochBase)
@@ -320,7 +320,7 @@ func (m *membership) promise(a *wire.Attempt) (*wire.Identity, error) {
 			return fmt.Errorf("%s belongs to cluster %s", i.ID, i.ClusterID)
 		}
 		if m.formerPeer.Load() != nil || len(i.Doors) > 0 {
-			return fmt.Errorf("%s has lost its data, and a cluster that runs counts on it: it joins that one anew", i.ID)
+			return fmt.Errorf("%s has lost its data and must rejoin its existing cluster", i.ID)
 		}
 		if m.cfg.ManualBootstrap && !a.Requested {
 			return errAwaitsInit
@@ -374,7 +374,7 @@ func (i *identity) checkMember(c *bootstrap.Cluster) error {
 	case i.ClusterID != "" && i.ClusterID != c.ID:
 		return fmt.Errorf("%s belongs to cluster %s", i.ID, i.ClusterID)
 	case !c.Has(i.ID, i.Incarnation):
-		return fmt.Errorf("the data folder of %s is %s, which the bootstrap of cluster %s does not name", i.ID, i.Incarnation, c.ID)
+		return fmt.Errorf("the data directory of %s is %s, which the bootstrap of cluster %s does not name", i.ID, i.Incarnation, c.ID)
 	}
 	return nil
 }

@@ -438,7 +438,7 @@ func TestCopiedFolderIsRefused(t *testing.T) {
 	c.change = func(cfg *node.Config) { cfg.Logger = hclog.New(&hclog.LoggerOptions{Output: &said}) }
 	original := c.open(id)
 	c.ready()
-	const name = "copy of this node's data folder"
+	const name = "copy of this node's data directory"
 	if _, err := node.Open(t.Context(), copied); err == nil || !strings.Contains(err.Error(), name) {
 		t.Errorf("the copy: %v", err)
 	}
@@ -477,7 +477,7 @@ func TestBlindCopyTakesNoPlace(t *testing.T) {
 		for errors.Is(err, tenure.ErrUnavailable) && ctx.Err() == nil { // a leader may go
 			err = c.leader().Admit(ctx, &wire.Join{ID: id, Incarnation: m.Incarnation, Addr: twin.Addr()})
 		}
-		if !errors.Is(err, tenure.ErrInvalid) || !strings.Contains(err.Error(), "copy of its data folder") {
+		if !errors.Is(err, tenure.ErrInvalid) || !strings.Contains(err.Error(), "copy of its data directory") {
 			t.Errorf("the copy that says it has moved: %v", err)
 		}
 	}
@@ -511,9 +511,9 @@ func TestStatusSaysWhatTheNodeWaitsFor(t *testing.T) {
 		peers    []node.Peer
 		says     string
 	}{
-		"the first listed": {id: "n1", peers: []node.Peer{{ID: "n1", Addr: freeport.For(t)}, {ID: "n2", Addr: nobody}}, says: "the cluster is not bootstrapped: n2 at " + nobody + " does not answer: "},
-		"other than that":  {id: "n2", peers: []node.Peer{{ID: "n1", Addr: nobody}, {ID: "n2", Addr: freeport.For(t)}}, says: "the cluster is not bootstrapped: n1 at " + nobody + " does not answer: "},
-		"one that joins":   {id: "n4", join: nobody, says: "this node is not a member yet: " + nobody + " does not let it in: "},
+		"the first listed": {id: "n1", peers: []node.Peer{{ID: "n1", Addr: freeport.For(t)}, {ID: "n2", Addr: nobody}}, says: "the cluster is not bootstrapped: n2 at " + nobody + " does not respond: "},
+		"other than that":  {id: "n2", peers: []node.Peer{{ID: "n1", Addr: nobody}, {ID: "n2", Addr: freeport.For(t)}}, says: "the cluster is not bootstrapped: n1 at " + nobody + " does not respond: "},
+		"one that joins":   {id: "n4", join: nobody, says: "this node is not a member yet: " + nobody + " has not admitted it: "},
 		"in no time ready": {id: "n1", peers: []node.Peer{{ID: "n1", Addr: freeport.For(t)}}},
 	} {
 		t.Run(name, func(t *testing.T) {

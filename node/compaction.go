@@ -76,7 +76,7 @@ func (n *Node) boundLog(r *raft.Raft) {
 		}
 		limits.SnapshotThreshold, limits.TrailingLogs = threshold, trailing
 		if err := r.ReloadConfig(limits); err != nil {
-			n.log.Error("the limits of the log were refused", "threshold", threshold, "trailing", trailing, "error", err)
+			n.log.Error("cannot update the log compaction limits", "threshold", threshold, "trailing", trailing, "error", err)
 		}
 	}
 }

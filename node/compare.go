@@ -43,7 +43,7 @@ func (n *Node) compareStates() {
 		if differ >= majority || leaderDiffers && same+1 < majority {
 			index, checksum := n.machine.Checksum()
 			n.fail(fmt.Errorf("invariant violated: the state of this node differs from that of %d others at an equal log index (now at index %d, checksum %016x): "+
-				"its data can't be trusted; remove this node, empty its data folder and let it join anew", differ, index, checksum))
+				"its data can't be trusted; remove this node, empty its data directory and add it again", differ, index, checksum))
 			return
 		}
 	}

@@ -160,7 +160,7 @@ func (c Config) validate() (Config, error) {
 		}
 	}
 	if c.Storage == nil {
-		return c, &tenure.InvalidError{Field: "dir", Value: `""`, Bound: "a folder for the node's data"}
+		return c, &tenure.InvalidError{Field: "dir", Value: `""`, Bound: "a directory for the node's data"}
 	}
 	if c.ElectionTimeout < MinElectionTimeout || c.ElectionTimeout > MaxElectionTimeout {
 		return c, &tenure.InvalidError{Field: "election_timeout", Value: c.ElectionTimeout.String(),
@@ -207,7 +207,7 @@ func checkCluster(c Config) error {
 	case len(c.Peers) == 0 && c.Join == "":
 		return &tenure.InvalidError{Field: "peers", Value: "none", Bound: "the list of all nodes that bootstrap the cluster, or join must name a member"}
 	case len(c.Peers) > 0 && c.Join != "":
-		return &tenure.InvalidError{Field: "join", Value: fmt.Sprintf("%q", c.Join), Bound: "left out where peers are listed: a node either bootstraps a cluster or joins one"}
+		return &tenure.InvalidError{Field: "join", Value: fmt.Sprintf("%q", c.Join), Bound: "omitted when peers are listed: a node either bootstraps a cluster or joins one"}
 	case c.Join != "":
 		for _, addr := range c.addrs() {
 			if err := wire.ValidateAddr("join", addr, true); err != nil {
@@ -227,7 +227,7 @@ func checkCluster(c Config) error {
 		ids[p.ID], addrs[p.Addr] = true, true
 	}
 	if c.Nonvoter && ids[c.ID] {
-		return &tenure.InvalidError{Field: "nonvoter", Value: "true", Bound: "left out where the node itself is listed: the nodes that found a cluster all vote"}
+		return &tenure.InvalidError{Field: "nonvoter", Value: "true", Bound: "omitted when the node is in the peer list: all initial members vote"}
 	}
 	return nil
 }

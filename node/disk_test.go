@@ -198,7 +198,7 @@ func TestHungDisk(t *testing.T) {
 			}
 			for grant("a"); hung.Ready() == nil && ctx.Err() == nil; time.Sleep(10 * time.Millisecond) {
 			}
-			if err := hung.Ready(); err == nil || !strings.Contains(err.Error(), "disk does not answer") {
+			if err := hung.Ready(); err == nil || !strings.Contains(err.Error(), "disk does not respond") {
 				t.Errorf("it says %v", err)
 			}
 			grant("b")

@@ -67,7 +67,7 @@ func (n *Node) succeed(id, addr string) {
 			return
 		}
 		if n.transport.Stand(standPatience) {
-			n.log.Info("stands for election: the leader's process has ended", "leader", addr)
+			n.log.Info("starting an election: the leader's process has exited", "leader", addr)
 			return
 		}
 	}

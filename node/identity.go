@@ -82,7 +82,7 @@ func loadIdentity(stable raft.StableStore, id string) (identity, error) {
 		fresh := identity{ID: id, Incarnation: newToken()}
 		return fresh, fresh.save(stable)
 	case i.ID != id:
-		return identity{}, fmt.Errorf("the data is that of node %q, not of %q: use the folder of this node, or an empty one to begin anew", i.ID, id)
+		return identity{}, fmt.Errorf("the data belongs to node %q, not %q: use this node's directory or an empty one", i.ID, id)
 	}
 	return i, nil
 }

@@ -59,7 +59,7 @@ func (m *membership) askAdmission(addr string) error {
 	defer cancel()
 	ask := &wire.Join{ID: m.cfg.ID, Incarnation: m.node.identity().Incarnation, Addr: m.node.Addr(), Nonvoter: m.cfg.Nonvoter}
 	if err := m.conns.Ask(ctx, addr, wire.OpJoin, ask, nil); err != nil {
-		return fmt.Errorf("this node is not a member yet: %s does not let it in: %s", addr, outcome.Reason(err))
+		return fmt.Errorf("this node is not a member yet: %s has not admitted it: %s", addr, outcome.Reason(err))
 	}
 	return m.node.changeIdentity(func(i *identity) error { i.Admitted = true; return nil })
 }
@@ -76,13 +76,13 @@ func (m *membership) admitted(a *wire.Admission) error {
 	err := m.node.changeIdentity(func(i *identity) error {
 		switch {
 		case i.Incarnation != a.Incarnation:
-			return fmt.Errorf("the data folder of %s is %s, not %s", i.ID, i.Incarnation, a.Incarnation)
+			return fmt.Errorf("the data directory of %s is %s, not %s", i.ID, i.Incarnation, a.Incarnation)
 		case a.ClusterID == "":
 			i.Doors = a.Members
 		case i.ClusterID != "" && i.ClusterID != a.ClusterID:
 			return fmt.Errorf("%s belongs to cluster %s", i.ID, i.ClusterID)
 		case i.ClusterID == "" && i.Promise.Cluster != nil && i.Promise.Cluster.ID != a.ClusterID:
-			return fmt.Errorf("%s takes part in the bootstrap of cluster %s: if that came to nothing, empty its data folder", i.ID, i.Promise.Cluster.ID)
+			return fmt.Errorf("%s takes part in the bootstrap of cluster %s: if that bootstrap was abandoned, empty its data directory", i.ID, i.Promise.Cluster.ID)
 		case i.ClusterID == "":
 			i.ClusterID, i.Predecessors, i.LargestTTL, i.Addr, i.Doors = a.ClusterID, a.Predecessors, a.LargestTTL.Milliseconds(), m.node.Addr(), a.Members
 		}

@@ -551,7 +551,7 @@ func TestFolderOfBeforeTheVote(t *testing.T) {
 	n4.Close()
 	cfg.Dir = before
 	n4 = openNode(t, cfg)
-	for ctx := within(t, 20*time.Second); !strings.Contains(n4.Status().WaitsFor, "from before it got its vote"); time.Sleep(5 * time.Millisecond) {
+	for ctx := within(t, 20*time.Second); !strings.Contains(n4.Status().WaitsFor, "predates the node's promotion"); time.Sleep(5 * time.Millisecond) {
 		if ctx.Err() != nil || n4.Status().ClusterID != "" {
 			t.Fatalf("it is in cluster %q, and waits for %q", n4.Status().ClusterID, n4.Status().WaitsFor)
 		}

@@ -123,7 +123,7 @@ func (n *Node) confirmedMembers(ctx context.Context, r *raft.Raft) ([]tenure.Mem
 	case errors.As(err, &notLeader), errors.As(err, &unavailable):
 		return nil, raft.Configuration{}, err
 	}
-	return nil, raft.Configuration{}, &tenure.UnavailableError{Reason: "no log entry confirmed who the members are", Err: err}
+	return nil, raft.Configuration{}, &tenure.UnavailableError{Reason: "the leader could not confirm the member list", Err: err}
 }
 
 // confirmed reads the configuration and then has this leadership commit an
@@ -217,7 +217,7 @@ func (n *Node) remove(ctx context.Context, id string, hops int) error {
 				return nil, &tenure.InvalidError{Field: "id", Value: fmt.Sprintf("%q", id),
 					Bound: "the id of a member, of which there are " + strings.Join(ids(c), ", ")}
 			case voters == 1 && server.Suffrage == raft.Voter:
-				return nil, &tenure.InvalidError{Field: "id", Value: id, Bound: "another node than the last voter: without it there is no cluster"}
+				return nil, &tenure.InvalidError{Field: "id", Value: id, Bound: "a node other than the last voter"}
 			}
 			if server.Suffrage == raft.Voter {
 				if _, err := n.membership.askOthers(ctx, c, server.ID); err != nil {

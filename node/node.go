@@ -35,7 +35,7 @@ var ErrClosed = errors.New("closed")
 
 // ErrRemoved is why a node that was removed from the cluster stopped. Its data
 // is of no use any more: empty the folder and join anew, under any id.
-var ErrRemoved = errors.New("this node was removed from the cluster: to let it in anew, empty its data folder and start it with the address of a member to join")
+var ErrRemoved = errors.New("this node was removed from the cluster: to add it again, empty its data directory and start it with the address of a member to join")
 
 // store is [route.Store], which a Node has without showing it.
 type store = route.Store
@@ -209,7 +209,7 @@ func (n *Node) inherit() {
 	}
 	folder, err := owners.Open(n.cfg.Dir)
 	if err != nil {
-		n.log.Warn("nothing proves that the process before is dead: its leases run out", "error", err)
+		n.log.Warn("cannot prove that the previous process exited; its leases will expire", "error", err)
 	}
 	if folder == nil || len(folder.Dead()) == 0 {
 		return
@@ -223,9 +223,9 @@ func (n *Node) inherit() {
 		if err != nil {
 			return // the node was closed: the next process tries again
 		}
-		n.log.Info("released what the process before this one held", "leases", released)
+		n.log.Info("released the previous process's leases", "leases", released)
 		if err := folder.Released(); err != nil {
-			n.log.Warn("the folder still has the owners of the process before", "error", err)
+			n.log.Warn("cannot remove the previous process's owner records", "error", err)
 		}
 	})
 }
@@ -335,7 +335,7 @@ func (n *Node) handOver() {
 	deadline := time.Now().Add(handOverTime)
 	for r.State() == raft.Leader {
 		if time.Now().After(deadline) {
-			n.log.Warn("closing without a hand-over of leadership: no other node took it in time")
+			n.log.Warn("leadership transfer timed out; closing anyway")
 			return
 		}
 		time.Sleep(handOverPoll)

@@ -185,7 +185,7 @@ func TestCallsEndWithTheirContext(t *testing.T) {
 	} else if text := err.Error(); !strings.Contains(text, "n2") || strings.Count(text, "unavailable") > 1 {
 		t.Errorf("WaitReady says %q, want who is missing, in one sentence", text)
 	}
-	if text := n.Status().WaitsFor; !strings.HasPrefix(text, "the cluster is not bootstrapped: n2 at "+peers[1].Addr+" does not answer: ") {
+	if text := n.Status().WaitsFor; !strings.HasPrefix(text, "the cluster is not bootstrapped: n2 at "+peers[1].Addr+" does not respond: ") {
 		t.Errorf("the status says it waits for %q, want who is missing", text)
 	}
 	if _, err := n.Get(ctx, "k"); !errors.Is(err, tenure.ErrUnavailable) {

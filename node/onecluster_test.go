@@ -276,7 +276,7 @@ func TestBootstrapBesideACopiedFolder(t *testing.T) {
 	case <-twin.Done():
 	case <-time.After(20 * time.Second):
 	}
-	if err := twin.Err(); err == nil || !strings.Contains(err.Error(), "copy of this node's data folder") {
+	if err := twin.Err(); err == nil || !strings.Contains(err.Error(), "copy of this node's data directory") {
 		t.Errorf("the copy: %v; it is %+v", err, twin.Status())
 	}
 	sameCluster(t, c.nodes["n1"].Status().ClusterID, c.nodes["n2"], c.nodes["n3"])

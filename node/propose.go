@@ -34,7 +34,7 @@ const enqueueTimeout = time.Second
 // awaitFuture returns the future's error, or raft.ErrRaftShutdown once the node
 // has shut down.
 //
-// Raft never resolves the future of an entry that commits while it shuts down
+// At shutdown, Raft drops the futures of committed entries that await the FSM
 // (hashicorp/raft#498), and Error cannot be cancelled. Its futures do have an
 // exported ShutdownCh field for that purpose. Raft leaves it unset for log
 // entries, and only reflection reaches it, because their type is unexported.
@@ -109,7 +109,7 @@ func (p *proposer) taken() {
 func (p *proposer) watchTransfer() {
 	now := time.Since(p.node.started) + 1
 	if p.refusals.note(now) > transferPatience {
-		p.node.fail(fmt.Errorf("this leader has refused all entries for %v because of a transfer of leadership that does not end: restart the node", transferPatience))
+		p.node.fail(fmt.Errorf("this leader has refused all entries for %v because of a stuck transfer of leadership: restart the node", transferPatience))
 	}
 }
 

@@ -42,8 +42,8 @@ func (m *membership) checkRestoredTwice(ctx context.Context) error {
 			if newcomer { // also if the other has fallen silent: the next start would know nothing of it
 				err = m.node.changeIdentity(func(i *identity) error { i.Removed = true; return nil })
 			}
-			return errors.Join(err, fmt.Errorf("two clusters were restored from backups of one: %s, which this node's data is of, and %s, to which %s belongs; of the two only one may run: "+
-				"to let this node join the other one, empty its data folder and start it with the same flags; if neither starts any more, restore again, on one node only", self.ClusterID, other.ClusterID, other.NodeID))
+			return errors.Join(err, fmt.Errorf("two clusters were restored from backups of one: %s (this node) and %s (node %s); only one may run: "+
+				"to let this node join the other one, empty its data directory and start it with the same flags; if neither starts any more, restore again, on one node only", self.ClusterID, other.ClusterID, other.NodeID))
 		}
 	}
 }

@@ -75,7 +75,7 @@ func asUnavailable(err error) error {
 	var unavailable *tenure.UnavailableError
 	known := errors.Is(err, raft.ErrNotLeader) || errors.Is(err, raft.ErrEnqueueTimeout) || errors.Is(err, raft.ErrLeadershipTransferInProgress)
 	if known && !errors.As(err, &unavailable) {
-		return &tenure.UnavailableError{Reason: "the node did not take it", Err: err}
+		return &tenure.UnavailableError{Reason: "the node did not accept the request", Err: err}
 	}
 	return route.Unavailable(err)
 }

@@ -160,7 +160,7 @@ func (n *Node) servePeer(req *wire.Request) {
 	case wire.OpSilence:
 		serve(n, req, func(_ context.Context, server raft.ServerID) (any, error) {
 			if n.guard.Stalled() {
-				return nil, errors.New("its disk hangs, and it votes no more")
+				return nil, errors.New("its disk is stalled, so it cannot vote")
 			}
 			return n.membership.silenceOf(server), nil
 		})

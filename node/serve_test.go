@@ -43,7 +43,7 @@ func TestMalformedConfigIsRefused(t *testing.T) {
 		{"no listen", func(c *node.Config) { c.Listen = "" }, "listen", "HOST:PORT"},
 		{"listen everywhere, and say nowhere where", func(c *node.Config) { c.Listen, c.Peers, c.Join = ":7400", nil, "127.0.0.1:7401" }, "advertise", `""`},
 		{"advertise nothing one can reach", func(c *node.Config) { c.Advertise = "0.0.0.0:7400" }, "advertise", "0.0.0.0:7400"},
-		{"no data", func(c *node.Config) { c.Storage = nil }, "dir", "folder"},
+		{"no data", func(c *node.Config) { c.Storage = nil }, "dir", "directory"},
 		{"neither peers nor join", func(c *node.Config) { c.Peers = nil }, "peers", "join"},
 		{"peers and join", func(c *node.Config) { c.Join = "127.0.0.1:1" }, "join", "either"},
 		{"a first member without a vote", func(c *node.Config) { c.Nonvoter = true }, "nonvoter", "vote"},

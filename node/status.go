@@ -68,7 +68,7 @@ func (n *Node) Ready() error {
 		return &tenure.UnavailableError{Reason: n.membership.waiting.get()}
 	}
 	if n.guard.Stalled() {
-		return &tenure.UnavailableError{Reason: "this node's disk does not answer"}
+		return &tenure.UnavailableError{Reason: "this node's disk does not respond"}
 	}
 	if _, addr := n.leader(); addr == "" {
 		return &tenure.UnavailableError{Reason: n.membership.waiting.get()}
@@ -77,7 +77,7 @@ func (n *Node) Ready() error {
 		return &tenure.UnavailableError{Reason: "the node has not caught up with the cluster yet"}
 	}
 	if i := n.identity(); !i.Admitted && !i.Promise.Stands {
-		return &tenure.UnavailableError{Reason: "the node is not a member as it was configured yet: " + n.membership.waiting.get()}
+		return &tenure.UnavailableError{Reason: "the node has not finished joining: " + n.membership.waiting.get()}
 	}
 	return nil
 }

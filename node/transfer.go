@@ -62,7 +62,7 @@ func (n *Node) awaitHeir(ctx context.Context, c raft.Configuration, id string, s
 		}
 		pause(ctx, readyPoll)
 		if err := ctx.Err(); err != nil {
-			return raft.Server{}, &tenure.UnavailableError{Reason: fmt.Sprintf("%s can't lead now: no entries reach it, or it lacks some", cmp.Or(id, "any other voter")), Err: err}
+			return raft.Server{}, &tenure.UnavailableError{Reason: fmt.Sprintf("%s can't lead now: it is unreachable or has not caught up", cmp.Or(id, "any other voter")), Err: err}
 		}
 	}
 }

@@ -84,9 +84,9 @@ type Promise struct {
 func (p Promise) Give(to Number, list string) (Promise, error) {
 	switch {
 	case p.Stands:
-		return p, fmt.Errorf("cluster %s stands already", p.Cluster.ID)
+		return p, fmt.Errorf("cluster %s already exists", p.Cluster.ID)
 	case p.List != "" && p.List != list:
-		return p, fmt.Errorf("the node has begun to bootstrap a cluster with another list: start it with that, or with an empty data folder")
+		return p, fmt.Errorf("the node has begun to bootstrap a cluster with another list of peers: start it with that list, or with an empty data directory")
 	case to.Compare(p.To) <= 0:
 		return p, p.outbid(to)
 	}
@@ -100,7 +100,7 @@ func (p Promise) Accept(under Number, c *Cluster) (Promise, error) {
 	case p.Stands && p.Cluster.ID == c.ID:
 		return p, nil
 	case p.Stands:
-		return p, fmt.Errorf("cluster %s stands already", p.Cluster.ID)
+		return p, fmt.Errorf("cluster %s already exists", p.Cluster.ID)
 	case under.Compare(p.To) < 0:
 		return p, p.outbid(under)
 	}
@@ -109,14 +109,14 @@ func (p Promise) Accept(under Number, c *Cluster) (Promise, error) {
 }
 
 func (p Promise) outbid(by Number) error {
-	return fmt.Errorf("the node has promised itself to attempt %d, and this is attempt %d", p.To.Round, by.Round)
+	return fmt.Errorf("bootstrap attempt %d has superseded attempt %d", p.To.Round, by.Round)
 }
 
 // Learn notes that the cluster stands. That another one does is an error which
 // can't be unless a majority of the first members has lost its data.
 func (p Promise) Learn(c *Cluster) (Promise, error) {
 	if p.Stands && p.Cluster.ID != c.ID {
-		return p, fmt.Errorf("cluster %s stands, and so does %s: a majority of their first members lost its data", p.Cluster.ID, c.ID)
+		return p, fmt.Errorf("clusters %s and %s both exist: a majority of their initial members lost its data", p.Cluster.ID, c.ID)
 	}
 	p.Cluster, p.Stands = c, true
 	return p, nil

@@ -253,7 +253,7 @@ var (
 	// ErrClosed: this end closed the connection.
 	ErrClosed = errors.New("connection closed")
 	// ErrSilent: nothing came from the other end for the ping timeout.
-	ErrSilent = errors.New("no sign of life from the other end")
+	ErrSilent = errors.New("the peer does not respond to pings")
 	// ErrProtocol: the other end sent what the protocol doesn't allow.
 	ErrProtocol = errors.New("protocol violated")
 	// ErrOverload: more is in flight, or waits to be read, than the limits
@@ -284,7 +284,7 @@ type Broken struct {
 }
 
 // Error says why.
-func (e *Broken) Error() string { return fmt.Sprintf("no answer, outcome unknown: %v", e.Err) }
+func (e *Broken) Error() string { return fmt.Sprintf("no response, outcome unknown: %v", e.Err) }
 
 // Unwrap returns the cause.
 func (e *Broken) Unwrap() error { return e.Err }

@@ -161,7 +161,7 @@ func greet(conn net.Conn, self Hello) (Hello, error) {
 	case errors.Is(err, io.EOF):
 		return Hello{}, fmt.Errorf("connection closed during the hello (if the peer runs release 68f3dd0, upgrade it): %w", err)
 	case err != nil:
-		return Hello{}, fmt.Errorf("answer to the hello: %w", err)
+		return Hello{}, fmt.Errorf("response to the hello: %w", err)
 	case refused != nil:
 		return peer, refused
 	}
@@ -258,7 +258,7 @@ func Check(self, peer Hello) *Refused {
 	case peer.ExpectID != "" && peer.ExpectID != self.NodeID:
 		return refuse(CodeOtherNode, "this is node %s, not %s: correct the address of %s", self.NodeID, peer.ExpectID, peer.ExpectID)
 	case peer.ExpectIncarnation != "" && peer.ExpectIncarnation != self.Incarnation:
-		return refuse(CodeOtherIncarnation, "node %s has the data folder %s, not %s: remove it from the cluster and join it anew",
+		return refuse(CodeOtherIncarnation, "node %s has the data directory %s, not %s: remove it from the cluster and add it again",
 			self.NodeID, self.Incarnation, peer.ExpectIncarnation)
 	}
 	return checkEnds(self, peer)
@@ -272,13 +272,13 @@ func CheckAnswer(self, peer Hello) *Refused {
 	case peer.ProtocolVersion < MinVersion:
 		return refuse(CodeVersion, "it speaks protocol version %d, this end at least %d: upgrade it", peer.ProtocolVersion, MinVersion)
 	case peer.NodeID == "" || peer.Incarnation == "":
-		return refuse(CodeOtherNode, "whoever answered names no node")
+		return refuse(CodeOtherNode, "the response has no node id")
 	case Apart(self, peer) != "":
 		return refuse(CodeOtherCluster, "%s", Apart(self, peer))
 	case self.ExpectID != "" && self.ExpectID != peer.NodeID:
 		return refuse(CodeOtherNode, "node %s was expected at its address: correct the address", self.ExpectID)
 	case self.ExpectIncarnation != "" && self.ExpectIncarnation != peer.Incarnation:
-		return refuse(CodeOtherIncarnation, "it has the data folder %s, not %s: remove it from the cluster and join it anew",
+		return refuse(CodeOtherIncarnation, "it has the data directory %s, not %s: remove it from the cluster and add it again",
 			peer.Incarnation, self.ExpectIncarnation)
 	}
 	peer.Purpose = self.Purpose

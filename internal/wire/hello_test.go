@@ -93,7 +93,7 @@ func TestRefusals(t *testing.T) {
 		{"raft without an address", change(n1, func(h *Hello) { h.Addr = "" }), n2, CodeOtherNode, "an address"},
 		{"raft to itself", n1, n1, CodeOtherNode, "itself"},
 		{"unknown purpose", change(n1, func(h *Hello) { h.Purpose = 7 }), n2, CodePurpose, "purpose 7"},
-		{"nobody answers", n1, change(n2, func(h *Hello) { h.Incarnation = "" }), CodeOtherNode, "names no node"},
+		{"nobody answers", n1, change(n2, func(h *Hello) { h.Incarnation = "" }), CodeOtherNode, "has no node id"},
 	}
 	blind := func(_, _ Hello) *Refused { return nil }
 	for _, test := range tests {

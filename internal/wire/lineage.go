@@ -39,20 +39,20 @@ func Apart(one, other Hello) string {
 	case other.follows(one.ClusterID):
 		return message + succeeded(other, one)
 	case one.NodeID == "" || other.NodeID == "":
-		return message + ": correct the addresses, or start the client anew if the cluster that it knows is gone for good"
+		return message + ": correct the addresses, or restart the client if its cluster is permanently gone"
 	}
 	return message
 }
 
 func belongs(h Hello) string {
 	if h.NodeID == "" {
-		return "the client keeps"
+		return "the client is pinned"
 	}
 	return "node " + h.NodeID + " belongs"
 }
 
 func succeeded(successor, old Hello) string {
-	return fmt.Sprintf("; %s was restored from a backup of %s, whose nodes must not run any more: stop them for good", successor.ClusterID, old.ClusterID)
+	return fmt.Sprintf("; %s was restored from a backup of %s, whose nodes must not run any more: stop them permanently", successor.ClusterID, old.ClusterID)
 }
 
 // A Pin is the cluster that a client keeps to: the first that it spoke to, or one

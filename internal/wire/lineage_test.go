@@ -24,9 +24,9 @@ func TestPin(t *testing.T) {
 	for name, story := range map[string][]meeting{
 		"one cluster":        {{first, ""}, {first, ""}},
 		"another one":        {{first, ""}, {stranger, "node n3 belongs to cluster stranger"}, {first, ""}},
-		"founded anew":       {{first, ""}, {stranger, "start the client anew"}},
+		"founded anew":       {{first, ""}, {stranger, "restart the client"}},
 		"restored":           {{first, ""}, {second, ""}, {first, "second was restored from a backup of first"}, {second, ""}},
-		"restored twice":     {{first, ""}, {third, ""}, {second, "stop them for good"}},
+		"restored twice":     {{first, ""}, {third, ""}, {second, "stop them permanently"}},
 		"two from one":       {{first, ""}, {second, ""}, {rival, "cluster rival"}},
 		"no cluster yet":     {{Hello{NodeID: "n1"}, "no cluster yet"}, {stranger, ""}, {first, "cluster first"}},
 		"a client too fresh": {{second, ""}, {first, "second was restored from"}},

@@ -189,7 +189,7 @@ func DecodeAnswer(p []byte, m any) error {
 func openAnswer(p []byte) ([]byte, error) {
 	switch {
 	case len(p) == 0:
-		return nil, fmt.Errorf("%w: an empty answer", ErrMalformed)
+		return nil, fmt.Errorf("%w: an empty response", ErrMalformed)
 	case p[0] == answerDone:
 		return p[1:], nil
 	case p[0] == answerFailure:
@@ -199,7 +199,7 @@ func openAnswer(p []byte) ([]byte, error) {
 		}
 		return nil, failure
 	}
-	return nil, fmt.Errorf("%w: an answer that begins with %d", ErrMalformed, p[0])
+	return nil, fmt.Errorf("%w: a response that begins with %d", ErrMalformed, p[0])
 }
 
 // NotLeader says that the node that was asked does not lead. It is definite:

@@ -256,7 +256,7 @@ func (r *Request) Reply(payload []byte) {
 	owed, err := s.admitAnswer(len(payload))
 	var lack *memoryError
 	if errors.As(err, &lack) { // the other calls, of one who may hold leases, go on
-		payload = AppendFailure(nil, &tenure.UnavailableError{MaybeApplied: true, Reason: "no memory for the answer: " + lack.Error()})
+		payload = AppendFailure(nil, &tenure.UnavailableError{MaybeApplied: true, Reason: "no memory for the response: " + lack.Error()})
 		owed, err = s.admitAnswer(len(payload))
 	}
 	if err == nil {
@@ -284,16 +284,16 @@ const freeAnswers = 32 << 10
 // The lock is held.
 func (s *serving) admitAnswer(size int) (owed int, err error) {
 	if size > MaxAnswer {
-		return 0, fmt.Errorf("answer of %d bytes, at most %d are allowed", size, MaxAnswer)
+		return 0, fmt.Errorf("response of %d bytes, at most %d are allowed", size, MaxAnswer)
 	}
 	if len(s.queue)+size > s.config.MaxQueued {
-		return 0, fmt.Errorf("%w: %d bytes of answers wait to be read by the other end", ErrOverload, len(s.queue))
+		return 0, fmt.Errorf("%w: %d bytes of responses wait to be read by the other end", ErrOverload, len(s.queue))
 	}
 	if len(s.queue)+size <= freeAnswers {
 		return 0, nil
 	}
 	if err := s.memory.Take(size); err != nil { // after what the request took was given back
-		return 0, fmt.Errorf("%w: %d bytes of answers wait to be read by the other end: %w", ErrOverload, len(s.queue), &memoryError{err})
+		return 0, fmt.Errorf("%w: %d bytes of responses wait to be read by the other end: %w", ErrOverload, len(s.queue), &memoryError{err})
 	}
 	return size, nil
 }

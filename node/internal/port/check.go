@@ -126,7 +126,7 @@ func (t *Transport) watched(rpc raft.RPC) io.Reader {
 	}
 	from := string(t.DecodePeer(install.Addr))
 	return &watchedReader{from: rpc.Reader, patience: t.config.SnapshotPatience, stalled: func() {
-		t.config.Logger.Error("a snapshot stalled: cutting its sender off", "from", from)
+		t.config.Logger.Error("a snapshot stalled: disconnecting its sender", "from", from)
 		t.streams.closeFrom(from)
 	}}
 }

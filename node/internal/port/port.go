@@ -128,7 +128,7 @@ func Open(config Config) (*Port, error) {
 		advertise: address(config.Advertise),
 		closed:    make(chan struct{}),
 		greetings: greetings{most: config.MaxGreetings},
-		conns:     conns{full: fmt.Sprintf("requests are under way on all %d connections that clients of this node may have: try another node, or later", config.MaxClients)},
+		conns:     conns{full: fmt.Sprintf("all %d client connections of this node are busy: try another node, or later", config.MaxClients)},
 	}
 	if p.advertise == "" {
 		p.advertise = address(listener.Addr().String())
@@ -241,7 +241,7 @@ func (p *Port) giveHTTP(c *conn) {
 func (p *Port) turnAway(c *conn) {
 	defer c.Close()
 	p.greetings.yield(c)
-	body, err := p.config.HTTPRefusal(&tenure.UnavailableError{Reason: fmt.Sprintf("requests are under way on all %d HTTP connections that this node may have: try another node, or later", p.config.MaxHTTP)})
+	body, err := p.config.HTTPRefusal(&tenure.UnavailableError{Reason: fmt.Sprintf("all %d HTTP connections of this node are busy: try another node, or later", p.config.MaxHTTP)})
 	if err != nil {
 		return
 	}
@@ -336,7 +336,7 @@ func (p *Port) judge(self, peer wire.Hello, streams *streams, c *conn) *wire.Ref
 	case peer.NodeID == "" && !p.conns.enter(c, ofClient, p.config.MaxClients) && !p.conns.enter(c, ofNewcomer, max(p.config.MaxClients/4, 1)):
 		return &wire.Refused{Code: wire.CodeBusy, Peer: peer, Message: p.conns.full}
 	case peer.NodeID != "" && !p.conns.enter(c, ofNode, p.config.MaxNodes):
-		return &wire.Refused{Code: wire.CodeBusy, Peer: peer, Message: fmt.Sprintf("other nodes have %d connections to it already, the most that they may", p.config.MaxNodes)}
+		return &wire.Refused{Code: wire.CodeBusy, Peer: peer, Message: fmt.Sprintf("the limit of %d connections from other nodes is reached", p.config.MaxNodes)}
 	}
 	return nil
 }

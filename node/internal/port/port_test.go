@@ -335,14 +335,14 @@ func TestIdleClientsMakeRoom(t *testing.T) {
 			if keepers[i], err = dial(); err != nil {
 				t.Fatalf("beside clients with a request under way: got %v", err)
 			}
-			if err := <-waiting[places+i]; !errors.Is(err, tenure.ErrUnavailable) || !strings.Contains(err.Error(), "all 8 connections") {
+			if err := <-waiting[places+i]; !errors.Is(err, tenure.ErrUnavailable) || !strings.Contains(err.Error(), "all 8 client connections") {
 				t.Errorf("the newcomer that made room was told %v", err)
 			}
 		}
 		refused := func(beside string) {
 			t.Helper()
 			var refused *wire.Refused
-			if _, err := dial(); !errors.As(err, &refused) || refused.Code != wire.CodeBusy || !strings.Contains(err.Error(), "all 8 connections") {
+			if _, err := dial(); !errors.As(err, &refused) || refused.Code != wire.CodeBusy || !strings.Contains(err.Error(), "all 8 client connections") {
 				t.Errorf("beside clients that %s: got %v", beside, err)
 			}
 		}

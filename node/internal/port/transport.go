@@ -15,7 +15,7 @@ import (
 )
 
 // ErrSilenced is the answer to what Raft sends while the node is silenced.
-var ErrSilenced = errors.New("not sent: this node keeps silent while its disk hangs")
+var ErrSilenced = errors.New("not sent: this node's disk is stalled")
 
 // A TransportConfig describes a [Transport]. All but the durations,
 // SnapshotOutdated and the Logger is required.
