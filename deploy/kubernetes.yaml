@@ -1,11 +1,13 @@
-# A cluster of three nodes that others reach at tenure-0.tenure.NAMESPACE:7400 and so on
-# (give clients all of them: behind one name they can't leave a node that is cut off).
-# All pods have the same arguments: the first three found the cluster, a later one (scale
-# to five) joins it, and one that lost its volume is let in again by itself.
+# A three-node cluster at tenure-N.tenure.NAMESPACE.svc:7400.
+# docs/operations/kubernetes.md covers the image, updates, scaling and metrics.
 #
-# Before: an image with the program 'tenure' (go build ./cmd/tenure), and the secret
 #   tenure cert ca && tenure cert node node && tenure cert client admin
 #   kubectl create secret generic tenure-tls --from-file=node.crt --from-file=node.key --from-file=ca.crt
+#   kubectl apply -f deploy/kubernetes.yaml
+#   kubectl exec tenure-0 -- tenure init --tls-cert=/tls/node.crt --tls-key=/tls/node.key --tls-ca=/tls/ca.crt
+#
+# Run init once, by hand. From a Job or a hook it would create a second cluster
+# whenever the volumes are missing.
 apiVersion: v1
 kind: Service
 metadata:
@@ -22,6 +24,7 @@ metadata:
   name: tenure
 spec:
   maxUnavailable: 1 # so that a majority stays
+  unhealthyPodEvictionPolicy: AlwaysAllow # otherwise drains hang while there is no majority
   selector: {matchLabels: {app: tenure}}
 ---
 apiVersion: apps/v1
@@ -30,13 +33,19 @@ metadata:
   name: tenure
 spec:
   serviceName: tenure
+  # To scale down, run 'tenure remove' first and delete the pod's volume claim
+  # afterwards. A deleted pod is still a voter.
   replicas: 3
-  podManagementPolicy: Parallel # all of the list have to be up the first time
+  # With Parallel, a RollingUpdate replaces a healthy pod while another is down.
+  # Update with deploy/rollout.sh, which respects the disruption budget.
+  updateStrategy: {type: OnDelete}
+  podManagementPolicy: Parallel # no pod is ready until a majority runs
   selector: {matchLabels: {app: tenure}}
   template:
     metadata:
       labels: {app: tenure}
     spec:
+      automountServiceAccountToken: false
       terminationGracePeriodSeconds: 30
       affinity: # a host that dies must not take a majority along
         podAntiAffinity:
@@ -51,8 +60,9 @@ spec:
             - --id=$(POD)
             - --data=/data
             - --listen=0.0.0.0:7400
-            - --advertise=$(POD).tenure:7400
-            - --peers=tenure-0=tenure-0.tenure:7400,tenure-1=tenure-1.tenure:7400,tenure-2=tenure-2.tenure:7400
+            - --advertise=$(POD).tenure.$(NAMESPACE).svc:7400
+            - --peers=tenure-0=tenure-0.tenure.$(NAMESPACE).svc:7400,tenure-1=tenure-1.tenure.$(NAMESPACE).svc:7400,tenure-2=tenure-2.tenure.$(NAMESPACE).svc:7400
+            - --bootstrap=manual
             - --tls-cert=/tls/node.crt
             - --tls-key=/tls/node.key
             - --tls-ca=/tls/ca.crt
@@ -60,10 +70,11 @@ spec:
           env:
             - name: POD
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - name: NAMESPACE
+              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
           ports: [{name: tenure, containerPort: 7400}]
-          # Ready is who has its role and has caught up: a rolling update waits for it,
-          # and so never outruns the majority. There is no liveness probe: without a
-          # majority all pods are unready, and restarting them would help nobody.
+          # A pod is ready once it is a member and has caught up. There is no liveness
+          # probe: without a majority all pods are unready, and restarts do not help.
           readinessProbe:
             httpGet: {path: /readyz, port: tenure, scheme: HTTPS}
             periodSeconds: 2
@@ -81,6 +92,7 @@ spec:
         runAsNonRoot: true
         runAsUser: 7400
         fsGroup: 7400
+        seccompProfile: {type: RuntimeDefault}
       volumes:
         - name: tls
           secret: {secretName: tenure-tls, defaultMode: 0440}

@@ -33,6 +33,9 @@ type pods struct {
 // TestKubernetes starts pods with the manifest's arguments, adds two, moves one to
 // another address, and empties the volume of one.
 func TestKubernetes(t *testing.T) {
+	if testing.Short() {
+		t.Skip("builds and runs five processes")
+	}
 	if os.Geteuid() != 0 {
 		t.Skip("network namespaces take root")
 	}
@@ -56,6 +59,7 @@ func TestKubernetes(t *testing.T) {
 	for i := range 3 { // at once, as podManagementPolicy says
 		p.start(i)
 	}
+	p.init()
 	p.ready(0, 1, 2)
 	for i := 3; i < 5; i++ { // scaled to five: the arguments don't list them
 		p.start(i)
@@ -80,6 +84,25 @@ func (p *pods) run(args ...string) {
 	if out, err := exec.Command(args[0], args[1:]...).CombinedOutput(); err != nil {
 		p.t.Fatalf("%s: %v\n%s", strings.Join(args, " "), err, out)
 	}
+}
+
+// init waits until the first pod asks for 'tenure init', and runs it there.
+func (p *pods) init() {
+	p.t.Helper()
+	in := func(command string) []string {
+		return []string{"ip", "netns", "exec", p.space(0), p.program, command,
+			"--tls-cert=" + p.dir + "/node.crt", "--tls-key=" + p.dir + "/node.key", "--tls-ca=" + p.dir + "/ca.crt"}
+	}
+	for deadline := time.Now().Add(90 * time.Second); ; time.Sleep(200 * time.Millisecond) {
+		out, _ := exec.Command("ip", in("status")[1:]...).CombinedOutput()
+		if bytes.Contains(out, []byte("tenure init")) {
+			break
+		}
+		if time.Now().After(deadline) {
+			p.t.Fatalf("the pod does not wait for init:\n%s", out)
+		}
+	}
+	p.run(in("init")...)
 }
 
 // readManifest takes the arguments of the container.
@@ -116,7 +139,7 @@ func (p *pods) start(i int) {
 	}
 	args := []string{"netns", "exec", space, p.program, "serve"}
 	for _, arg := range p.args {
-		args = append(args, strings.NewReplacer("$(POD)", name, "=/data", "="+filepath.Join(p.dir, name)).Replace(arg))
+		args = append(args, strings.NewReplacer("$(POD)", name, "$(NAMESPACE)", "test", "=/data", "="+filepath.Join(p.dir, name)).Replace(arg))
 	}
 	c := exec.Command("ip", args...)
 	p.logs[name] = &bytes.Buffer{}
@@ -135,7 +158,7 @@ func (p *pods) resolve() {
 	var hosts strings.Builder
 	hosts.WriteString("127.0.0.1 localhost\n")
 	for name, addr := range p.addrs {
-		fmt.Fprintf(&hosts, "%s %s.tenure\n", addr, name)
+		fmt.Fprintf(&hosts, "%s %s.tenure.test.svc\n", addr, name)
 	}
 	for i := range 5 {
 		dir := filepath.Join("/etc/netns", p.space(i))

@@ -65,6 +65,8 @@ func TestSystemd(t *testing.T) {
 			}
 		}
 	}
+	inside("waiting for init", `tenure status $tls | grep "tenure init"`)
+	inside("init", `tenure init $tls`)
 	inside("a lease", `tenure acquire t1 --owner o --request-id i --ttl 5m $tls`)
 	inside("a user of its own", `grep -P "^Uid:\t[1-9]\d{4}\t" /proc/$m/status`)
 	inside("no other place to write to", `! nsenter -t $m -m -r -w touch /etc/x /usr/x /var/x && nsenter -t $m -m -r -w test -w /var/lib/tenure`)
