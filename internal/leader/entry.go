@@ -2,6 +2,7 @@ package leader
 
 import (
 	"slices"
+	"sync"
 	"time"
 
 	"example.com/tenure"
@@ -18,6 +19,16 @@ type entry struct {
 	refused  []refusal // to be told once it is applied
 	reads    []*Request
 	releases map[*queue]bool // queues whose keys it may release
+}
+
+// entries reuses the buffers of entries, which reach megabytes under many renewals.
+var entries = sync.Pool{New: func() any { return new(entry) }}
+
+func (e *entry) recycle() {
+	clear(e.commands)
+	clear(e.sources)
+	*e = entry{commands: e.commands[:0], sources: e.sources[:0]}
+	entries.Put(e)
 }
 
 // A source is where a command came from: a command of a request, or a waiter of
@@ -78,9 +89,8 @@ func (s *Sequencer) next() *entry {
 		s.setTimer(now)
 		return nil
 	}
-	room := min(s.queued, maxCommands)
-	e := &entry{commands: make([]fsm.Command, 0, room), sources: make([]source, 0, room), reads: s.reads}
-	s.reads = nil
+	e := entries.Get().(*entry)
+	e.reads, s.reads = s.reads, nil
 	s.takeMarker(e, now)
 	// Renewals go first, since a flood of acquires must not end tenures, but
 	// leave a part of every entry to the acquires.
@@ -92,6 +102,7 @@ func (s *Sequencer) next() *entry {
 	s.takeTenures(e, 4)
 	s.takeRefused(e)
 	if s.setTimer(now); len(e.commands)+len(e.refused)+len(e.reads) == 0 {
+		e.recycle()
 		return nil
 	}
 	return e
@@ -440,10 +451,16 @@ func (e *entry) arrange() {
 		return
 	}
 	slices.Sort(order)
-	commands, sources := make([]fsm.Command, len(order), cap(e.commands)), make([]source, len(order), cap(e.sources))
-	for to, position := range order {
-		from := uint32(position)
-		commands[to], sources[to] = e.commands[from], e.sources[from]
+	for start := range order { // permute in place, one cycle at a time
+		for to := start; ; {
+			from := int(uint32(order[to]))
+			order[to] = uint64(to)
+			if from == start {
+				break
+			}
+			e.commands[to], e.commands[from] = e.commands[from], e.commands[to]
+			e.sources[to], e.sources[from] = e.sources[from], e.sources[to]
+			to = from
+		}
 	}
-	e.commands, e.sources = commands, sources
 }

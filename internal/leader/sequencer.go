@@ -232,6 +232,7 @@ func (s *Sequencer) Established() bool { return s.established.Load() }
 
 // commit proposes an entry, gives out its results and returns them.
 func (s *Sequencer) commit(ctx context.Context, e *entry) Outcome {
+	defer e.recycle()
 	o := s.propose(ctx, e)
 	s.settle(e, o)
 	if o.Err != nil && !o.Over { // as during a transfer of leadership, when Raft refuses entries

@@ -196,7 +196,16 @@ func (m *Machine) Takeovers() uint64 { return m.takeovers.Load() }
 // events returns what watches see of an entry. Most entries renew only, and
 // cost nothing here.
 func events(index uint64, results []fsm.Result) []tenure.Event {
-	var out []tenure.Event
+	count := 0
+	for i := range results {
+		if eventKind(&results[i]) != 0 {
+			count++
+		}
+	}
+	if count == 0 {
+		return nil
+	}
+	out := make([]tenure.Event, 0, count)
 	for i := range results {
 		if kind := eventKind(&results[i]); kind != 0 {
 			out = append(out, tenure.Event{Kind: kind, Index: index, Record: results[i].Record})

@@ -26,12 +26,12 @@ func AppendLeaseRequest(dst []byte, commands []fsm.Command, waits []time.Duratio
 	if err := checkCommands(commands); err != nil {
 		return dst, &NotSent{Err: err}
 	}
-	entry, err := fsm.AppendEntry(nil, commands)
+	entry, err := fsm.AppendEntry(make([]byte, 0, 96+40*len(commands)), commands) // fits short names
 	if err != nil {
 		return dst, &NotSent{Err: err}
 	}
 	start := len(dst)
-	out := binary.AppendUvarint(dst, uint64(len(entry)))
+	out := binary.AppendUvarint(slices.Grow(dst, len(entry)+binary.MaxVarintLen32), uint64(len(entry)))
 	out = appendWaits(append(out, entry...), waits)
 	if size := len(out) - start; size > MaxRequest {
 		return dst, &NotSent{Err: fmt.Errorf("%w: %d commands of %d bytes, at most %d are allowed: send fewer at once",
@@ -138,7 +138,7 @@ func AppendLeaseAnswer(dst []byte, commands []fsm.Command, results []tenure.Resu
 		return AppendFailure(dst, err)
 	}
 	start := len(dst)
-	dst = append(dst, answerDone)
+	dst = append(slices.Grow(dst, 16+2*len(results)), answerDone)
 	var index uint64
 	for i := range results {
 		dst = appendResult(dst, &commands[i], &results[i], &index)
