@@ -71,15 +71,9 @@ func (f *Fleet[T]) giveBack(t *state.Tenant) {
 	back := &taking{planned: true, cancel: func() {}}
 	f.taking[t.Name] = back
 	f.work.Go(func() {
-		for {
-			ctx, cancel := f.work.Finishing()
-			err := f.cfg.Cluster.Release(ctx, tenure.ReleaseRequest{Owner: f.me, Endings: []tenure.Ending{ending}})[0].Err
-			cancel()
-			if !errors.Is(err, tenure.ErrUnavailable) || f.life.Err() != nil {
-				break // it is over, by this or before
-			}
-			task.Sleep(f.life, task.Retry)
-		}
+		f.insist(func(ctx context.Context) error {
+			return f.cfg.Cluster.Release(ctx, tenure.ReleaseRequest{Owner: f.me, Endings: []tenure.Ending{ending}})[0].Err
+		})
 		f.taken(t.Name, back)
 		f.mu.Lock()
 		defer f.mu.Unlock()
@@ -195,22 +189,8 @@ func (f *Fleet[T]) acquire(ctx context.Context, name string, t *taking) error {
 		}
 	}
 	if f.cfg.Warm != nil {
-		var err error
-		f.setWarming(name, true)
-		returned, hangs := f.work.Attend(ctx, func() {
-			defer f.setWarming(name, false)
-			_, err = task.Guard("Warm", func() (none struct{}, err error) { return none, cmp.Or(f.cfg.Warm(ctx, name), ctx.Err()) })
-		})
-		if hangs {
-			f.bar(name, 0, returned)
-			return fmt.Errorf("the tenant's Warm has not returned, though its context ended %v ago", f.cfg.Patience)
-		}
-		if errors.Is(ctx.Err(), context.Canceled) {
-			return ctx.Err() // it is not to come here any more
-		}
-		if err != nil {
-			f.bar(name, 0, nil)
-			return fmt.Errorf("warm up: %w", err)
+		if err := f.warm(ctx, name); err != nil {
+			return err
 		}
 	}
 	f.mu.Lock()
@@ -226,4 +206,34 @@ func (f *Fleet[T]) acquire(ctx context.Context, name string, t *taking) error {
 		return err
 	}
 	return f.open(name, lease)
+}
+
+// warm calls Warm, and bars this replica from the tenant if that fails.
+func (f *Fleet[T]) warm(ctx context.Context, name string) error {
+	done, err := f.watchForCrash(name, func() {})
+	if err != nil {
+		return err
+	}
+	if ctx.Err() != nil {
+		done(false)
+		return ctx.Err()
+	}
+	f.setWarming(name, true)
+	returned, hangs := f.work.Attend(ctx, func() {
+		defer f.setWarming(name, false)
+		_, err = task.Guard("Warm", func() (none struct{}, err error) { return none, cmp.Or(f.cfg.Warm(ctx, name), ctx.Err()) })
+	})
+	done(true)
+	if hangs {
+		f.bar(name, 0, returned)
+		return fmt.Errorf("the tenant's Warm has not returned, though its context ended %v ago", f.cfg.Patience)
+	}
+	if errors.Is(ctx.Err(), context.Canceled) {
+		return ctx.Err() // it is not to come here any more
+	}
+	if err != nil {
+		f.bar(name, 0, nil)
+		return fmt.Errorf("warm up: %w", err)
+	}
+	return nil
 }

@@ -141,5 +141,9 @@ func (f *Fleet[T]) erase(name string, lease *holder.Lease) error {
 		return fmt.Errorf("erase tenant %.64q: %w", name, err)
 	}
 	f.metrics.Deleted()
+	f.mu.Lock()
+	s := f.table.Suspicion(name)
+	f.mu.Unlock()
+	_ = s.Clear(ctx, f.cfg.Cluster, f.cfg.Name) // otherwise its quarantine runs out
 	return nil
 }

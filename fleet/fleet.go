@@ -53,8 +53,9 @@ type Fleet[T any] struct {
 	bars        map[string]int           // that this replica holds, by tenant
 	abandoned   map[*tenancy[T]]struct{} // open tenants whose lease is left to expire
 	opens       int                      // successful calls of Open so far
-	watching    tenure.Watch             // that the table is kept by; nil while it is made anew
-	ready       chan struct{}            // closed once the table is there
+	crashWatch  crashWatch
+	watching    tenure.Watch  // that the table is kept by; nil while it is made anew
+	ready       chan struct{} // closed once the table is there
 	openTenants map[string]*tenancy[T]
 	taking      map[string]*taking
 	warming     map[string]bool          // tenants whose Warm has not returned, whatever became of their taking
@@ -79,8 +80,9 @@ func Join[T any](ctx context.Context, cfg Config[T]) (*Fleet[T], error) {
 		table: state.NewTable(cfg.Name), ready: make(chan struct{}), openTenants: make(map[string]*tenancy[T]), taking: make(map[string]*taking), warming: make(map[string]bool),
 		attrs: url.Values{state.AttrProtocol: {state.Protocol}}, reannounce: make(chan struct{}, 1),
 		waiting: make(map[string]waiters), bars: make(map[string]int),
-		abandoned: make(map[*tenancy[T]]struct{}),
-		failures:  make(map[string]int), changes: make(map[string]chan struct{}),
+		abandoned:  make(map[*tenancy[T]]struct{}),
+		crashWatch: crashWatch{suspect: make(chan struct{}, 1)},
+		failures:   make(map[string]int), changes: make(map[string]chan struct{}),
 	}
 	if f.demand, err = newDemand(cfg.Tenants.demand); err != nil {
 		return nil, err
@@ -140,10 +142,12 @@ func (f *Fleet[T]) startServing(ctx context.Context) error {
 	}
 	f.work.Go(f.takeOrphans)
 	f.work.Go(f.checkLeases)
+	f.work.Go(f.watchReach)
 	f.work.Go(func() { f.planner.Run(f.leaving) })
 	if f.demand != nil {
 		f.work.Go(f.publishCapacity)
 		f.work.Go(f.watchMode)
+		f.beginOpening() // for the replica's whole life, so that a wake costs one commit
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -64,12 +64,6 @@ func (f *Fleet[T]) refused(name string, r *refusal) error {
 
 func noTenant(name string) error { return fmt.Errorf("%.64q: %w", name, ErrNoTenant) }
 
-// find is resolve with the deadline of wait.
-func (f *Fleet[T]) find(ctx, wait context.Context, tenant string) (*openTenant[T], error) {
-	deadline, _ := wait.Deadline()
-	return f.resolve(ctx, &query{tenant: tenant, deadline: deadline})
-}
-
 // resolve returns the tenant once it is open on this replica. The caller counts
 // as a running request until it calls leave.
 func (f *Fleet[T]) resolve(ctx context.Context, q *query) (*openTenant[T], error) {
@@ -143,6 +137,9 @@ func (f *Fleet[T]) locate(ctx context.Context, q *query) (*openTenant[T], <-chan
 	}
 	mine, err := f.responsible(name, f.table.Nominee)
 	if err != nil {
+		return nil, nil, err
+	}
+	if err := f.quarantineError(name); err != nil && f.openTenants[name] == nil {
 		return nil, nil, err
 	}
 	if mine && f.waiting[name].deletes == 0 && f.bars[name] == 0 {

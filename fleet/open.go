@@ -24,9 +24,17 @@ var errSlow = errors.New("the tenant's Open takes longer than OpenTimeout")
 func (f *Fleet[T]) open(name string, lease *holder.Lease) error {
 	f.opening <- struct{}{}
 	makeRoom := sync.OnceFunc(func() { <-f.opening })
-	if f.leaves() || lease.AssertHeld() != nil {
+	wanted := func() bool { return !f.leaves() && lease.AssertHeld() == nil }
+	if !wanted() {
 		makeRoom()
 		return f.release(name, lease)
+	}
+	done, err := f.watchForCrash(name, makeRoom)
+	if err != nil || !wanted() {
+		if makeRoom(); err == nil {
+			done(false)
+		}
+		return errors.Join(err, f.release(name, lease))
 	}
 	long := time.AfterFunc(f.cfg.Patience, makeRoom) // many that hang don't keep the others away
 	open, cancel := context.WithCancelCause(lease.Context())
@@ -34,10 +42,11 @@ func (f *Fleet[T]) open(name string, lease *holder.Lease) error {
 	slow := time.AfterFunc(f.cfg.OpenTimeout, func() { cancel(errSlow) })
 	p := &tenancy[T]{tenant: name, lease: lease, opened: open, over: make(chan struct{})}
 	p.ctx, p.cancel = context.WithCancelCause(context.Background())
-	began, err := time.Now(), error(nil)
+	began := time.Now()
 	returned, hangs := f.work.Attend(open, func() {
 		p.value, err = task.Guard("Open", func() (T, error) { return f.cfg.Open(open, name, lease) })
 	})
+	done(true)
 	closed() // what was opened may use the context for as long as it has the lease
 	late := !slow.Stop()
 	p.took = time.Since(began)

@@ -77,6 +77,8 @@ const (
 	Leaving  = reason(placement.Leaving)  // its replica leaves
 	Cordoned = reason(placement.Cordoned) // its replica is cordoned
 	Balance  = reason(placement.Balance)  // its replica has more than others
+
+	Unreachable = reason(placement.Unreachable) // its peers cannot reach its replica
 )
 
 // An Unserved is a tenant that nobody serves.

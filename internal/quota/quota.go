@@ -49,7 +49,7 @@ func IsFleetKey(key string) bool { return fleetKind(key) == "t/" || coordinates(
 func coordinates(key string) bool {
 	switch fleetKind(key) {
 	case "planner", "on-demand", "m/", "plan/", "move/", "bar/", "unserved/", "cordon/", "retired/",
-		"placed", "full/", "counts/", "weight/", "mean/", "unreachable/", "opening/", "trial/":
+		"full/", "counts/", "weight/", "mean/", "unreachable/", "opening/", "trial/":
 		return true
 	}
 	return false

@@ -61,15 +61,16 @@ type Planner struct {
 	unserved map[string]*holder.Lease // of the keys that say so, by tenant
 	unhad    []string                 // tenants that are listed, and that nobody ever had
 
-	backlog   map[string][]move  // planned moves that are not proposed yet, by target owner
-	revision  uint64             // of the table at the last plan
-	expires   time.Time          // when the last plan is outdated in any case
-	moved     bool               // a proposal has ended since the last plan
-	logged    []placement.Reason // of the moves that are under way
-	firstList time.Time          // when this planner first read the list
-	placed    bool               // every tenant of that list is visible to the other replicas
-	summary   []string           // keys that publish the weights
-	signs     task.Signs
+	backlog     map[string][]move   // planned moves that are not proposed yet, by target owner
+	revision    uint64              // of the table at the last plan
+	expires     time.Time           // when the last plan is outdated in any case
+	moved       bool                // a proposal has ended since the last plan
+	logged      []placement.Reason  // of the moves that are under way
+	quarantined []state.Quarantined // that were logged
+	firstList   time.Time           // when this planner first read the list
+	placed      bool                // every tenant of that list is visible to the other replicas
+	summary     []string            // keys that publish the weights
+	signs       task.Signs
 }
 
 // settled reports whether tenants that are free can be given away: once no member
@@ -141,6 +142,7 @@ func (p *Planner) lead(ctx context.Context, lease *holder.Lease) {
 		if p.outdated() {
 			took = p.plan(ctx)
 			p.reportUnserved(ctx)
+			p.logQuarantines()
 		}
 		p.propose(ctx)
 		p.publish(ctx)

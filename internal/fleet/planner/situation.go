@@ -60,7 +60,7 @@ func (p *Planner) situation(now time.Time) (s situation) {
 		c := placement.Tenant{Weight: weight(t), At: -1}
 		candidate, given := numbers[t.Candidate]
 		switch {
-		case t.Retired:
+		case t.Retired || p.Table.InQuarantine(t.Name, now):
 			continue
 		case t.Served():
 			c.At, c.Stays = numbers[t.Owner], now.Sub(t.Since) < 2*p.Quiet

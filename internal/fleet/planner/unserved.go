@@ -2,6 +2,7 @@ package planner
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"example.com/tenure/holder"
@@ -60,4 +61,17 @@ func (p *Planner) reportUnserved(ctx context.Context) {
 			p.unserved[names[i]] = r.Lease
 		}
 	}
+}
+
+// logQuarantines logs each new quarantine once.
+func (p *Planner) logQuarantines() {
+	p.Mu.Lock()
+	current := p.Table.Quarantined(time.Now())
+	p.Mu.Unlock()
+	for _, q := range current {
+		if !slices.Contains(p.quarantined, q) {
+			p.Logger.Error("tenant is quarantined because replicas crashed while opening it", "tenant", q.Tenant, "crashes", q.Crashes, "until", q.Until)
+		}
+	}
+	p.quarantined = current
 }

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"time"
 
 	"example.com/tenure"
 )
@@ -54,4 +55,47 @@ func unmark(ctx context.Context, c tenure.Store, fleet string, keys []string, as
 		}
 	}
 	return nil
+}
+
+// A Note is a one-off key with a long TTL. The cluster removes it about twice that
+// TTL after the last Write, so it outlives a crash but needs no cleanup.
+type Note struct {
+	Store      tenure.Store
+	Fleet, Key string
+
+	id      string
+	ttl     time.Duration
+	written time.Time
+}
+
+// Write creates the note, or extends it if half its TTL has passed.
+func (n *Note) Write(ctx context.Context) error {
+	if n.id == "" {
+		n.id, n.ttl = rand.Text(), tenure.DefaultLargestTTL
+	}
+	for time.Since(n.written) > n.ttl/2 {
+		ask := tenure.Ask{Key: n.Key, RequestID: n.id, TTL: n.ttl, OneOff: true}
+		var invalid *tenure.InvalidError
+		switch err := n.Store.Acquire(ctx, tenure.AcquireRequest{Owner: n.Fleet, Asks: []tenure.Ask{ask}})[0].Err; {
+		case err == nil:
+			n.written = time.Now()
+		case errors.As(err, &invalid) && invalid.Field == "ttl" && n.ttl > time.Second: // the cluster allows less
+			n.ttl = (n.ttl / 2).Truncate(time.Millisecond)
+		case errors.Is(err, tenure.ErrLost): // it was swept, and its request id is spent
+			n.id = rand.Text()
+			return err
+		default:
+			return err
+		}
+	}
+	return nil
+}
+
+// Remove removes the note, even if the outcome of Write was unknown.
+func (n *Note) Remove(ctx context.Context) error {
+	err := n.Store.Release(ctx, tenure.ReleaseRequest{Owner: n.Fleet, Endings: []tenure.Ending{{Key: n.Key, RequestID: n.id}}})[0].Err
+	if errors.Is(err, tenure.ErrLost) {
+		return nil
+	}
+	return err
 }

@@ -136,7 +136,7 @@ func (t *Table) OrphansFor(owner string, now time.Time) (mine []*Tenant) {
 // to run may. The others wait until the membership has settled, and free ones
 // also while a planner assigns them.
 func (t *Table) shareable(n *Tenant, now time.Time) bool {
-	if n.Taker.Runs() {
+	if n.Taker.Runs() || t.InQuarantine(n.Name, now) {
 		return false
 	}
 	return !n.last.since.IsZero() || t.Settled(now) && !(n.Free() && t.planner.Runs() && t.awaitsPlanner(now))

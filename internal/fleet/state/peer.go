@@ -155,6 +155,7 @@ func (t *Table) memberChanged(p *Peer, ran bool, now time.Time) {
 		p.overdue = p.overdue && heard != tenure.EventRenewed
 		p.expired = p.expired && heard == tenure.EventExpired
 	}
+	t.reviewReach(now)
 	runs := p.Runs()
 	if p.expired || len(p.keys) == 0 && !p.Leaving { // who has left has given its answers, which may be on their way
 		if p.gone.Err() == nil && !p.Leaving && !p.since.IsZero() {
@@ -193,7 +194,7 @@ func (t *Table) Running() []*Peer {
 // Takes reports whether a replica may be given tenants.
 func (t *Table) Takes(p *Peer) bool {
 	_, cordoned := t.cordons[p.Replica]
-	return p.Runs() && !p.Leaving && !cordoned && !t.WrongMode(p)
+	return p.Runs() && !p.Leaving && !cordoned && !t.WrongMode(p) && !t.unreachable[p.Owner]
 }
 
 // Vacates says why a replica's tenants have to go elsewhere, "" if they may stay.
@@ -204,6 +205,8 @@ func (t *Table) Vacates(p *Peer) placement.Reason {
 		return placement.Leaving
 	case cordoned:
 		return placement.Cordoned
+	case t.unreachable[p.Owner]:
+		return placement.Unreachable
 	}
 	return ""
 }

@@ -78,7 +78,7 @@ func (t *Table) Status() Status {
 		_, cordoned := t.cordons[p.Replica]
 		s.Replicas = append(s.Replicas, Replica{
 			Member: p.Member, Owner: p.Owner, Tenants: len(p.Tenants), Plans: p == t.planner, Cordoned: cordoned, Dead: !p.Runs(),
-			WrongMode: p.Runs() && t.WrongMode(p), MaxOpen: p.MaxOpen, Full: p.Full, Evictions: p.evictions, Refusals: p.refusals,
+			Unreachable: t.unreachable[p.Owner], WrongMode: p.Runs() && t.WrongMode(p), MaxOpen: p.MaxOpen, Full: p.Full, Evictions: p.evictions, Refusals: p.refusals,
 		})
 	}
 	for n := range t.tenants.all() {
@@ -101,6 +101,7 @@ func (t *Table) Status() Status {
 	for replica := range t.cordons {
 		s.Cordons = append(s.Cordons, replica)
 	}
+	s.Quarantined = t.Quarantined(time.Now())
 	slices.Sort(s.Cordons)
 	slices.SortFunc(s.Replicas, func(a, b Replica) int {
 		return cmp.Or(cmp.Compare(a.Replica, b.Replica), cmp.Compare(a.Owner, b.Owner))

@@ -31,6 +31,10 @@ type Table struct {
 	announced      time.Time            // when one last said that it runs, or that it doesn't
 	given          time.Time            // when a tenant that was free last went to somebody
 	crashes        map[string]crashes   // by replica
+	openings       map[string]string    // owner by key
+	trials         map[string][]trial   // by tenant
+	reports        map[report]struct{}
+	unreachable    map[string]bool // by owner
 }
 
 // NewTable returns the empty table of the named fleet.
@@ -38,6 +42,7 @@ func NewTable(name string) *Table {
 	return &Table{
 		Keys: Keys(name), weights: make(publishedWeights), peers: make(map[string]*Peer), cordons: make(map[string]uint64),
 		orphans: make(map[*Tenant]struct{}), crashes: make(map[string]crashes),
+		openings: make(map[string]string), trials: make(map[string][]trial), reports: make(map[report]struct{}),
 	}
 }
 
@@ -158,11 +163,18 @@ func (t *Table) Put(r tenure.Record, now time.Time) *Tenant {
 		t.Peer(r.Owner).Full = r.Held
 	case "weight", "mean":
 		t.weights.put(kind, rest, r, now)
+	case "opening":
+		t.putOpening(rest, r)
+	case "trial":
+		return t.putTrial(rest, r)
+	case "unreachable":
+		t.putReport(rest, r, now)
 	case "counts":
 		t.putCounts(rest, r)
 	case "cordon":
 		note(t.cordons, rest, r)
 		t.MembersChanged = now
+		t.reviewReach(now)
 	case "retired":
 		n := t.Tenant(rest)
 		n.disturb().Retired = r.Held && !t.OnDemand

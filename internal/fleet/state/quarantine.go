@@ -1,0 +1,131 @@
+package state
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"example.com/tenure"
+)
+
+// A process that crashes cannot report why. So replicas write keys before they call
+// Open or Warm and remove them afterwards, and a key whose replica is dead is
+// evidence. The fleet's name owns these keys, so that they outlive the replica.
+
+const (
+	// QuarantineAfter is the number of failed trials that quarantines a tenant.
+	QuarantineAfter = 2
+	// The first quarantine lasts firstQuarantine, and each further one four times as long.
+	firstQuarantine = 2 * time.Minute
+	maxQuarantine   = 6 * time.Hour
+)
+
+// Opening says that a replica is opening tenants. n distinguishes its keys.
+func (k Keys) Opening(owner string, n int) string {
+	return fmt.Sprintf("%s/opening/%s/%d", k, owner, n)
+}
+
+// Trials is the prefix of all trial keys.
+func (k Keys) Trials() string { return string(k) + "/trial/" }
+
+// Trial says that a replica is opening the tenant, after number-1 failed trials.
+func (k Keys) Trial(owner, tenant string, number int, began time.Time) string {
+	return fmt.Sprintf("%s%s/%d/%d/%s", k.Trials(), owner, number, began.UnixMilli(), tenant)
+}
+
+type trial struct {
+	tenure.Tenure
+	owner  string
+	number int
+	began  time.Time
+}
+
+func (t *Table) putOpening(rest string, r tenure.Record) {
+	if delete(t.openings, r.Key); r.Held {
+		t.openings[r.Key], _ = cutOwner(rest)
+	}
+}
+
+func (t *Table) putTrial(rest string, r tenure.Record) *Tenant {
+	owner, rest := cutOwner(rest)
+	var number int
+	var began int64
+	parts := strings.SplitN(rest, "/", 3)
+	if _, err := fmt.Sscanf(rest, "%d/%d/", &number, &began); err != nil || len(parts) < 3 {
+		return nil
+	}
+	name := parts[2]
+	trials := slices.DeleteFunc(t.trials[name], func(old trial) bool { return old.Key == r.Key })
+	if r.Held {
+		trials = append(trials, trial{tenure.Tenure{Key: r.Key, Epoch: r.Epoch}, owner, number, time.UnixMilli(began)})
+	}
+	if t.trials[name] = trials; len(trials) == 0 {
+		delete(t.trials, name)
+	}
+	return t.Tenant(name)
+}
+
+// CrashedOpening reports whether a replica has recently died while it opened tenants.
+func (t *Table) CrashedOpening() bool {
+	for _, owner := range t.openings {
+		if !t.peers[owner].Runs() {
+			return true
+		}
+	}
+	return false
+}
+
+// A Suspicion is the evidence against a tenant.
+type Suspicion struct {
+	Crashes int       // consecutive trials in which a replica died
+	Until   time.Time // the end of the quarantine; zero below QuarantineAfter crashes
+	Keys    []tenure.Tenure
+}
+
+// Suspicion returns the evidence against a tenant.
+func (t *Table) Suspicion(name string) (s Suspicion) {
+	for _, trial := range t.trials[name] {
+		if t.peers[trial.owner].Runs() {
+			continue
+		}
+		s.Keys = append(s.Keys, trial.Tenure)
+		if s.Crashes = max(s.Crashes, trial.number); s.Crashes == trial.number && s.Crashes >= QuarantineAfter {
+			s.Until = trial.began.Add(min(firstQuarantine<<(2*min(s.Crashes-QuarantineAfter, 8)), maxQuarantine))
+		}
+	}
+	return s
+}
+
+// InQuarantine reports whether the tenant must be neither opened nor moved now.
+func (t *Table) InQuarantine(name string, now time.Time) bool {
+	return len(t.trials) > 0 && now.Before(t.Suspicion(name).Until)
+}
+
+// Quarantined returns the quarantined tenants by name.
+func (t *Table) Quarantined(now time.Time) (list []Quarantined) {
+	for name := range t.trials {
+		if s, n := t.Suspicion(name), t.Lookup(name); now.Before(s.Until) && (n == nil || !n.Retired) {
+			list = append(list, Quarantined{Tenant: name, Crashes: s.Crashes, Until: s.Until})
+		}
+	}
+	slices.SortFunc(list, func(a, b Quarantined) int { return cmp.Compare(a.Tenant, b.Tenant) })
+	return list
+}
+
+// Clear removes the evidence.
+func (s Suspicion) Clear(ctx context.Context, c tenure.Store, fleet string) error {
+	for _, key := range s.Keys {
+		err := c.Release(ctx, tenure.ReleaseRequest{Owner: fleet, Endings: []tenure.Ending{{Key: key.Key, Epoch: key.Epoch}}})[0].Err
+		if err != nil && !errors.Is(err, tenure.ErrLost) {
+			return err
+		}
+		if err := Unmark(ctx, c, fleet, key.Key); err != nil {
+			return err
+		}
+	}
+	return nil
+}
