@@ -11,23 +11,27 @@ import (
 	"example.com/tenure"
 	"example.com/tenure/client"
 	"example.com/tenure/fleet"
+	fleetstate "example.com/tenure/internal/fleet/state"
 )
 
 var fleetVerb = verb{
 	name:    "fleet",
-	summary: "show who serves a fleet's tenants, or cordon a replica",
+	summary: "list fleets, show one, cordon a replica or end a quarantine",
 	help: `
-Shows the replicas of a service that uses package fleet, with how many tenants
-each of them serves; then what moves, from where to where and why; and then the
-tenants that nobody serves, since when, with who had them last and who can't
-open them. Since when is the latest that it can be: a node that was started
-meanwhile has not seen more, and of tenants that can't be opened 1000 have it.
-All of it is read from the fleet's leases.
+Without NAME, lists the fleets in the cluster. With NAME, shows the fleet's
+replicas, the moves in progress, and its unserved and quarantined tenants. For an
+on-demand fleet it also shows each replica's awake tenants, evictions and
+refusals. Tables show 20 tenants; -o json shows all. SINCE can be too recent if
+the node has restarted, or if more than 1000 tenants fail to open.
 
-With 'cordon REPLICA' the replica gets no tenants any more and those that it has
-are moved away, also after its restart, until 'uncordon REPLICA'. One that does
-not run, has no tenants and is not cordoned is unknown: the exit code is 1.
+  cordon REPLICA       move all tenants off the replica, also after its restart
+  uncordon REPLICA     let the replica have tenants again
+  unquarantine TENANT  retry a tenant whose Open has crashed replicas
 
+The exit code is 1 for an unknown fleet or replica, and for a tenant that is not
+quarantined. --timeout applies to each page of keys.
+
+  tenure fleet
   tenure fleet ledger
   tenure fleet ledger cordon r2
 `,
@@ -35,50 +39,118 @@ not run, has no tenants and is not cordoned is unknown: the exit code is 1.
 }
 
 func prepareFleet(c *call) action {
-	name := c.operand("NAME", tenure.ValidateKey)
-	what := c.option("cordon|uncordon", func(text string) error {
-		if text != "cordon" && text != "uncordon" {
-			return invalid("action", fmt.Sprintf("%q", text), "cordon or uncordon")
+	name := c.option("NAME", tenure.ValidateKey)
+	what := c.option("ACTION", func(text string) error {
+		if text != "cordon" && text != "uncordon" && text != "unquarantine" {
+			return invalid("action", fmt.Sprintf("%q", text), "unquarantine, cordon or uncordon")
 		}
 		return nil
 	})
-	replica := c.option("REPLICA", tenure.ValidateOwner)
+	target := c.option("REPLICA|TENANT", tenure.ValidateOwner)
 	where := c.place()
 	c.afterwards(func() error {
-		if what.given && !replica.given {
-			return c.usage("%s which replica?", what.value)
+		switch {
+		case !what.given || target.given:
+			return nil
+		case what.value == "unquarantine":
+			return c.usage("unquarantine which tenant?")
 		}
-		return nil
+		return c.usage("%s which replica?", what.value)
 	})
 	return func(ctx context.Context) error {
-		cluster, err := client.Dial(client.Config{Addrs: where.addrs, TLS: orNil(where.tls)})
+		conn, err := client.Dial(client.Config{Addrs: where.addrs, TLS: orNil(where.tls)})
 		if err != nil {
 			return err
 		}
-		defer cluster.Close()
-		ctx, cancel := context.WithTimeout(ctx, *where.timeout)
-		defer cancel()
-		status, err := fleet.ReadStatus(ctx, cluster, name.value)
-		switch {
-		case err != nil:
-			return err
-		case !what.given:
-			return c.fleet(status)
-		case !knows(status, replica.value):
-			return fmt.Errorf("fleet %s has no replica %s: 'tenure fleet %s' shows those that it has", name.value, replica.value, name.value)
-		case what.value == "cordon":
-			err = fleet.Cordon(ctx, cluster, name.value, replica.value)
-		default:
-			err = fleet.Uncordon(ctx, cluster, name.value, replica.value)
+		defer conn.Close()
+		cluster := fleetCluster{conn, *where.timeout}
+		if !name.given {
+			return c.fleets(ctx, cluster)
+		}
+		status, err := cluster.status(ctx, name.value)
+		if err == nil && what.given {
+			if err = cluster.change(ctx, status, what.value, target.value); err == nil {
+				status, err = fleet.ReadStatus(ctx, cluster, name.value)
+			}
 		}
 		if err != nil {
-			return err
-		}
-		if status, err = fleet.ReadStatus(ctx, cluster, name.value); err != nil {
 			return err
 		}
 		return c.fleet(status)
 	}
+}
+
+// A fleetCluster applies the timeout to each page, so that a fleet of any size can be read.
+type fleetCluster struct {
+	fleet.Cluster
+	timeout time.Duration
+}
+
+// List returns one page.
+func (c fleetCluster) List(ctx context.Context, l tenure.Listing) (tenure.Page, error) {
+	ctx, cancel := context.WithTimeout(ctx, c.timeout)
+	defer cancel()
+	return c.Cluster.List(ctx, l)
+}
+
+// status reads a fleet, and fails if there is none of that name.
+func (c fleetCluster) status(ctx context.Context, name string) (fleet.Status, error) {
+	s, err := fleet.ReadStatus(ctx, c, name)
+	if err != nil || s.OnDemand || s.Tenants+len(s.Replicas)+len(s.Cordons) > 0 {
+		return s, err
+	}
+	names, err := fleetstate.Fleets(ctx, c)
+	switch {
+	case slices.Contains(names, name):
+		return s, nil
+	case err != nil || len(names) == 0: // the caller may lack the right to list all keys
+		return s, fmt.Errorf("no such fleet %q", name)
+	}
+	return s, fmt.Errorf("no such fleet %q; the cluster has %q", name, names[:min(len(names), mostTenants)])
+}
+
+func (c fleetCluster) change(ctx context.Context, s fleet.Status, action, target string) error {
+	ctx, cancel := context.WithTimeout(ctx, c.timeout)
+	defer cancel()
+	switch {
+	case action == "unquarantine":
+		if !slices.ContainsFunc(s.Quarantined, func(q fleet.Quarantined) bool { return q.Tenant == target }) {
+			return fmt.Errorf("tenant %q of fleet %s is not quarantined", target, s.Fleet)
+		}
+		return fleet.Unquarantine(ctx, c, s.Fleet, target)
+	case !knows(s, target):
+		return fmt.Errorf("fleet %s has no replica %s: 'tenure fleet %s' lists its replicas", s.Fleet, target, s.Fleet)
+	case action == "cordon":
+		return fleet.Cordon(ctx, c, s.Fleet, target)
+	}
+	return fleet.Uncordon(ctx, c, s.Fleet, target)
+}
+
+// fleets prints one row, or one JSON object, for each fleet.
+func (c *call) fleets(ctx context.Context, cluster fleetCluster) error {
+	names, err := fleetstate.Fleets(ctx, cluster)
+	if err != nil {
+		return err
+	}
+	list := table{heading: []string{"FLEET", "REPLICAS", "TENANTS", "UNSERVED", "QUARANTINED", "MODE"}}
+	for _, name := range names {
+		s, err := fleet.ReadStatus(ctx, cluster, name)
+		if err == nil && c.out.json() {
+			err = c.out.object(s)
+		}
+		if err != nil {
+			return err
+		}
+		running, mode := slices.DeleteFunc(s.Replicas, func(r fleet.Replica) bool { return r.Dead }), ""
+		if s.OnDemand {
+			mode = "on-demand"
+		}
+		list.rows = append(list.rows, []string{nameCell(name), fmt.Sprint(len(running)), fmt.Sprint(s.Tenants), fmt.Sprint(len(s.Unserved)), fmt.Sprint(len(s.Quarantined)), mode})
+	}
+	if c.out.json() {
+		return nil
+	}
+	return c.out.table(list)
 }
 
 // knows reports whether a fleet has a replica, or had it when that was cordoned.
@@ -94,17 +166,27 @@ func (c *call) fleet(s fleet.Status) error {
 		return c.out.object(s)
 	}
 	replicas := table{heading: []string{"REPLICA", "ADDRESS", "VERSION", "TENANTS", "STATE"}}
+	if s.OnDemand {
+		replicas.heading = append(replicas.heading, "MAX OPEN", "EVICTIONS", "REFUSALS")
+	}
 	for _, r := range s.Replicas {
 		var states []string
 		for _, state := range []struct {
 			name string
 			is   bool
-		}{{"dead", r.Dead}, {"leaving", r.Leaving}, {"cordoned", r.Cordoned}, {"plans", r.Plans}} {
+		}{
+			{"dead", r.Dead}, {"leaving", r.Leaving}, {"cordoned", r.Cordoned}, {"plans", r.Plans},
+			{"unreachable", r.Unreachable}, {"full", r.Full}, {"wrong-mode", r.WrongMode},
+		} {
 			if state.is {
 				states = append(states, state.name)
 			}
 		}
-		replicas.rows = append(replicas.rows, []string{nameCell(r.Replica), nameCell(r.Addr), nameCell(r.Version), fmt.Sprint(r.Tenants), strings.Join(states, ",")})
+		row := []string{nameCell(r.Replica), nameCell(r.Addr), nameCell(r.Version), fmt.Sprint(r.Tenants), strings.Join(states, ",")}
+		if s.OnDemand {
+			row = append(row, fmt.Sprint(r.MaxOpen), fmt.Sprint(r.Evictions), fmt.Sprint(r.Refusals))
+		}
+		replicas.rows = append(replicas.rows, row)
 	}
 	if err := c.out.table(replicas); err != nil {
 		return err
@@ -125,7 +207,11 @@ func (c *call) fleet(s fleet.Status) error {
 		}
 		unserved.rows = append(unserved.rows, []string{nameCell(u.Tenant), since, nameCell(u.Last), strings.Join(barred, ",")})
 	}
-	for _, t := range []table{moves, unserved} {
+	quarantined := table{heading: []string{"QUARANTINED", "CRASHES", "UNTIL"}}
+	for _, q := range s.Quarantined {
+		quarantined.rows = append(quarantined.rows, []string{nameCell(q.Tenant), fmt.Sprint(q.Crashes), q.Until.Format(time.DateTime)})
+	}
+	for _, t := range []table{moves, unserved, quarantined} {
 		if len(t.rows) == 0 {
 			continue
 		}
