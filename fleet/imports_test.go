@@ -31,6 +31,19 @@ func TestPlacementIsPure(t *testing.T) {
 	}
 }
 
+func TestNodeDoesNotLinkFleet(t *testing.T) {
+	for dirs, i := []string{"/node"}, 0; i < len(dirs); i++ {
+		for _, path := range importsOf(t, dirs[i]) {
+			switch dir, own := strings.CutPrefix(path, module); {
+			case dir == "/fleet" || dir == "/holder":
+				t.Errorf("node links %s through %s", path, dirs[i])
+			case own && !slices.Contains(dirs, dir):
+				dirs = append(dirs, dir)
+			}
+		}
+	}
+}
+
 const module = "example.com/tenure"
 
 func importsOf(t *testing.T, dir string) []string {

@@ -98,16 +98,12 @@ func TestDemandOutlivesTheCluster(t *testing.T) {
 	v.store(r, "kept")
 	r.leave()
 
-	h, err := holder.New(holder.Config{Store: n, Replica: "other"})
-	w.must(err)
-	unrelated, err := h.Acquire(ctx, "unrelated")
-	w.must(err)
-	w.must(errors.Join(unrelated.ReleaseForgotten(ctx), h.Close(ctx))) // raises the forgotten floor
+	forgetUnrelatedKey(w, n)
 	r = w.join("r1")
 	v.expect(r, "kept")
 
 	var backup bytes.Buffer
-	_, err = n.Backup(ctx, &backup)
+	_, err := n.Backup(ctx, &backup)
 	w.must(errors.Join(err, r.remove("ann"), r.Close(), n.Close()))
 	restored := node.MemoryStorage()
 	_, err = node.Restore(ctx, bytes.NewReader(backup.Bytes()), node.RestoreConfig{ID: "n1", Storage: restored, HoldersStopped: true})
@@ -119,4 +115,13 @@ func TestDemandOutlivesTheCluster(t *testing.T) {
 
 	_, r = start(node.MemoryStorage())
 	v.expect(r, "new account")
+}
+
+// forgetUnrelatedKey raises the forgotten floor, unless it is stopped.
+func forgetUnrelatedKey(w *world, store tenure.Store) {
+	h, err := holder.New(holder.Config{Store: store, Replica: "other"})
+	w.must(err)
+	lease, err := h.Acquire(w.Context(), "unrelated")
+	w.must(err)
+	w.must(errors.Join(lease.ReleaseForgotten(w.Context()), h.Close(w.Context())))
 }
