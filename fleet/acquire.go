@@ -226,7 +226,7 @@ func (f *Fleet[T]) warm(ctx context.Context, name string) error {
 	done(true)
 	if hangs {
 		f.bar(name, 0, returned)
-		return fmt.Errorf("the tenant's Warm has not returned, though its context ended %v ago", f.cfg.Patience)
+		return fmt.Errorf("the tenant's Warm has not returned, although its context was cancelled %v ago", f.cfg.Patience)
 	}
 	if errors.Is(ctx.Err(), context.Canceled) {
 		return ctx.Err() // it is not to come here any more

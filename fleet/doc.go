@@ -12,6 +12,9 @@
 //	...
 //	err = f.Drain(ctx)             // on SIGTERM
 //
+// With [OnDemand], tenants open on their first request, close when idle and can be
+// deleted.
+//
 // # What it guarantees
 //
 // Two replicas never serve one tenant: only the lease decides, and a lease is

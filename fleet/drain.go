@@ -16,6 +16,8 @@ import (
 // gone over for longer than a Warm may take: the rest are given up then. One whose Open, Close
 // or requests hang is waited for until its lease has expired, and it can be served elsewhere.
 // When ctx ends Drain returns its error, and what is left goes with Close.
+//
+// An [OnDemand] tenant that has been idle for a minute is closed instead of moved.
 func (f *Fleet[T]) Drain(ctx context.Context) error {
 	f.leave()
 	defer f.markDrained()
@@ -53,7 +55,7 @@ func (f *Fleet[T]) Drain(ctx context.Context) error {
 		case <-f.life.Done():
 			return ErrClosed
 		case <-ctx.Done():
-			return fmt.Errorf("%d tenants are still here: %w", left, ctx.Err())
+			return fmt.Errorf("drain: %d tenants are still on this replica: %w", left, ctx.Err())
 		}
 	}
 }

@@ -123,13 +123,13 @@ func Join[T any](ctx context.Context, cfg Config[T]) (*Fleet[T], error) {
 	select {
 	case err = <-announced:
 	case <-ctx.Done():
-		err = fmt.Errorf("the lease cluster does not answer: %w", ctx.Err())
+		err = fmt.Errorf("no response from the lease cluster: %w", ctx.Err())
 	}
 	if err == nil && f.holder != nil {
 		err = f.startServing(ctx)
 	}
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("%s can't join %s: %w", cfg.Replica, cfg.Name, err), f.Close())
+		return nil, errors.Join(fmt.Errorf("join fleet %s as replica %q: %w", cfg.Name, cfg.Replica, err), f.Close())
 	}
 	f.checkAddr()
 	return f, nil
@@ -180,7 +180,7 @@ func (f *Fleet[T]) Close() error {
 	select {
 	case <-done:
 	case <-late.C:
-		err = fmt.Errorf("a tenant of %s is not closed: a request, its Open or its Close does not return; or the list of tenants does not", f.me)
+		err = fmt.Errorf("close replica %s: a tenant is not closed, because a request or a callback (Open, Close, Erase, Exists or the tenant list) does not return", f.me)
 	}
 	f.peers.close()
 	if t, ok := f.cfg.Transport.(interface{ CloseIdleConnections() }); ok {

@@ -30,7 +30,7 @@ func (f *Fleet[T]) follow() {
 			return // nothing is owned for much longer either
 		}
 		if err != nil && f.life.Err() == nil {
-			f.cfg.Logger.Debug("the fleet's keys are listed anew", "error", err)
+			f.cfg.Logger.Debug("watch failed; listing the fleet's keys again", "error", err)
 			task.Sleep(f.life, task.Retry)
 		}
 	}

@@ -59,4 +59,4 @@ func (p *tenancy[T]) enter(ctx context.Context, q *query) *openTenant[T] {
 func (o *openTenant[T]) leave() { o.requests.leave(&o.request) }
 
 // errMoved ends requests that hold a tenant up which is to go.
-var errMoved = errors.New("the tenant has to move, and waited long enough for this request")
+var errMoved = errors.New("the request was cancelled because its tenant has to move or close")

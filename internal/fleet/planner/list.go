@@ -100,14 +100,14 @@ func (p *Planner) callList(ctx context.Context) []Tenant {
 		list, err = task.Guard("the list of tenants", func() ([]Tenant, error) { return p.List(ctx) })
 	})
 	if hangs {
-		p.Logger.Error("the function that lists the tenants has not returned, though its context has ended: no list is read until it does")
+		p.Logger.Error("the tenant list function ignores its cancelled context; no list is read until it returns")
 		<-returned
 	}
 	if err == nil && !slices.ContainsFunc(list, func(t Tenant) bool { return state.IsTenant(t.Name) }) {
-		err = fmt.Errorf("the list has %d names, and none that a tenant can have: that is taken for a mistake", len(list))
+		err = fmt.Errorf("ignoring a list with %d names, none of them valid", len(list))
 	}
 	if err != nil {
-		p.Logger.Warn("the tenants can't be listed", "error", err)
+		p.Logger.Warn("failed to list tenants", "error", err)
 		return nil
 	}
 	return list
@@ -190,11 +190,11 @@ func (p *Planner) syncTenants(ctx context.Context, before map[string]int64) bool
 	ctx, cancel := context.WithTimeout(ctx, p.Work.TTL) // another one may plan after that
 	defer cancel()
 	if err := state.Mark(ctx, p.Store, string(p.keys), retired...); err != nil {
-		p.Logger.Warn("tenants could not be retired", "error", err)
+		p.Logger.Warn("failed to retire tenants", "error", err)
 	}
 	if len(back) > 0 {
 		if err := state.Unmark(ctx, p.Store, string(p.keys), back...); err != nil {
-			p.Logger.Warn("a tenant that is back could not be taken out of retirement", "error", err)
+			p.Logger.Warn("failed to restore retired tenants that are listed again", "error", err)
 			return false
 		}
 		p.Logger.Info("retired tenants are listed again", "count", len(back))

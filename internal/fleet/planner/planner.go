@@ -128,7 +128,7 @@ func (p *Planner) Run(ctx context.Context) {
 
 // lead plans until the lease is over or ctx ends, or until the next in the queue should plan.
 func (p *Planner) lead(ctx context.Context, lease *holder.Lease) {
-	p.Logger.Debug("this replica plans")
+	p.Logger.Debug("this replica is the planner")
 	p.calm, p.began = time.Now(), time.Now()
 	p.weights, p.means, p.missing, p.nextList, p.proposed = make(map[string]int64), make(map[string]int64), make(map[string]int64), time.Time{}, make(map[string]proposal)
 	p.unserved, p.unread = make(map[string]*holder.Lease), time.Time{}
