@@ -107,6 +107,18 @@ func TestOnlyOwnForgetKillsData(t *testing.T) {
 					forgotten[k], recorded[k] = epochs[k], true
 				}
 			},
+			"acquire, forget and release": func(t *rapid.T) {
+				k := key(t)
+				take(Command{Key: k})
+				d.send(Forget, k)
+				forgotten[k], recorded[k] = epochs[k], true
+				check(d.send(Release, k).Record)
+			},
+			"acquire one-off and release": func(t *rapid.T) {
+				k := key(t)
+				take(Command{Key: k, OneOff: true})
+				check(d.send(Release, k).Record)
+			},
 			"prune": func(t *rapid.T) {
 				if d.pruneKey(key(t), false) != Lost {
 					d.configure(Settings{ResumeFloor: true}) // must have no effect
