@@ -21,7 +21,7 @@ const (
 )
 
 // fromLimits derives a quota from the limit at which the process is killed and from
-// GOMEMLIMIT. The heap grows to twice the live data between collections, unless
+// GOMEMLIMIT. The heap grows to over twice the live data between collections, unless
 // GOMEMLIMIT makes the collector run earlier.
 func fromLimits(hard, soft int64) Quota {
 	if hard == unlimited {
@@ -29,7 +29,7 @@ func fromLimits(hard, soft int64) Quota {
 	}
 	usable := hard - min(overhead, hard/2)
 	if soft < hard {
-		return Quota{Bytes: usable / 4 * 3}
+		return Quota{Bytes: usable / 100 * 70}
 	}
-	return Quota{Bytes: usable / 2}
+	return Quota{Bytes: usable / 100 * 45}
 }
