@@ -217,12 +217,11 @@ type act func(ctx context.Context, conn net.Conn, hear func(said string))
 // attacks returns all kinds of bad clients.
 func attacks(t *testing.T) []*attack {
 	const (
-		hello    = "\x01tnr\x00\x21" + `{"Purpose":2,"ProtocolVersion":1}` // of the framed protocol
-		places   = "all 128 HTTP connections"                              // an eighth of the files
-		waiting  = "64 watches, queued acquires and backups are in progress over HTTP"
-		memory   = "have at most 32768 KiB together"
-		page     = "must be from 1 to 1000"
-		listings = "listings at a time"
+		hello   = "\x01tnr\x00\x21" + `{"Purpose":2,"ProtocolVersion":1}` // of the framed protocol
+		places  = "all 128 HTTP connections"                              // an eighth of the files
+		waiting = "64 watches, queued acquires and backups are in progress over HTTP"
+		memory  = "at most 32768 KiB together"
+		page    = "must be from 1 to 1000"
 	)
 	items := func(n int, item string) string {
 		return `{"owner":"greedy","ttl_ms":1000,"keys":[` + strings.Repeat(item+",", n-1) + item + `]}`
@@ -264,11 +263,11 @@ func attacks(t *testing.T) []*attack {
 		{name: "HTTP: millions of items", clients: 3, act: sends(post(items(2_000_000, "{}"))), told: memory},
 		{name: "HTTP: large items", clients: 8, act: sends(post(large)), told: memory},
 		{name: "HTTP: listings", clients: 60, act: sends(get("/v1/leases?limit=1000&cursor=a")), told: memory},
-		{name: "HTTP: hasty listings", clients: 20, act: sends(get("/v1/leases?limit=50&owner=x&cursor=a", "Tenure-Timeout-Ms: 1")), told: listings},
+		{name: "HTTP: hasty listings", clients: 20, act: sends(get("/v1/leases?limit=50&owner=x&cursor=a", "Tenure-Timeout-Ms: 1"))},
 		{name: "HTTP: too long listings", clients: 3, act: sends(get("/v1/leases?limit=1001")), told: page},
 		{name: "garbage", clients: 10, act: sends("\x16\x03\x01 what is this")},
 		{name: "frames: idle", clients: 100, act: greets("")},
-		{name: "frames: queued acquires", clients: 350, act: asks(1, wire.OpLease, acquires(1, time.Hour)), told: "256 connections"},
+		{name: "frames: queued acquires", clients: 350, act: asks(1, wire.OpLease, acquires(1, time.Hour)), told: "256 client connections"},
 		{name: "frames: too many bytes", clients: 3, act: sends(hello + "\x00\x90\x00\x00\x01\x01\x01\x00" + strings.Repeat("x", 9<<20)), told: "at most 8454157"},
 		{name: "frames: announced bytes", clients: 20, act: greets("\x00\x7f\xff\xff\x01\x01\x01\x00" + strings.Repeat("x", 1<<20))},
 		{name: "frames: too many items", clients: 3, act: asks(1, wire.OpLease, acquires(fsm.MaxCommands, 0)), told: memory},

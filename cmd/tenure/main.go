@@ -337,6 +337,10 @@ func hint(err error) string {
 	if errors.As(err, &adviser) {
 		return adviser.hint()
 	}
+	var refused *tenure.InvalidError
+	if errors.As(err, &refused) && (refused.Field == "path" || refused.Field == "body") {
+		return "the node may run an older version that lacks this feature; see 'tenure status'"
+	}
 	if errors.Is(err, httpapi.ErrTLSRequired) {
 		return "the node requires TLS: set --tls-ca with either --tls-cert and --tls-key, or --token"
 	}
