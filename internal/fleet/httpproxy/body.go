@@ -214,6 +214,9 @@ func (b *outBody) open() (io.ReadCloser, error) {
 }
 
 func (b *outBody) close() {
+	if b.stream != nil { // the transport may outlive the handler, and middleware may reuse the body
+		b.stream.stop()
+	}
 	if b.encoder != nil {
 		_ = b.encoder.Close()
 	}

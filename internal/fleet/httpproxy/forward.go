@@ -24,15 +24,16 @@ import (
 type attempt struct {
 	*Exchange
 	peer   *peer
-	url    url.URL
+	target url.URL // as the client sent it
 	host   string
 	trace  httptrace.ClientTrace
 	ctx    context.Context
 	cancel context.CancelFunc
 
-	conn     atomic.Pointer[conn] // nil until a managed transport has one
-	sent     atomic.Bool          // at least the headers may have reached the peer
-	admitted chan struct{}        // closed when the peer wants the body; nil if it is sent unasked
+	conn     atomic.Pointer[conn]  // nil until a managed transport has one
+	sent     atomic.Bool           // at least the headers may have reached the peer
+	refused  atomic.Pointer[error] // why gotConn stopped the request before it was sent
+	admitted chan struct{}         // closed when the peer wants the body; nil if it is sent unasked
 	admit    func()
 
 	mu       sync.Mutex
@@ -70,7 +71,7 @@ func (x *Exchange) Forward(gone context.Context, to Target) (link.Outcome, error
 
 func (a *attempt) run() (link.Outcome, error) {
 	a.trace = httptrace.ClientTrace{
-		GotConn:        func(info httptrace.GotConnInfo) { a.conn.Store(asConn(info.Conn)) },
+		GotConn:        a.gotConn,
 		WroteHeaders:   func() { a.sent.Store(true) },
 		Got1xxResponse: a.informational,
 	}
@@ -116,12 +117,33 @@ func (a *attempt) run() (link.Outcome, error) {
 	return link.NotExecuted, err
 }
 
+// gotConn runs before the transport writes to a connection, and closes one that
+// leads to another server.
+func (a *attempt) gotConn(info httptrace.GotConnInfo) {
+	a.conn.Store(asConn(info.Conn))
+	if a.peer.advert == "" || a.peer.handshakes() || info.Conn == nil {
+		return
+	}
+	a.peer.noteConn(info)
+	if err := a.clearDoubts(); err != nil {
+		if refused := err; !a.sent.Load() {
+			a.refused.Store(&refused)
+		}
+		a.cancel()
+		_ = info.Conn.Close()
+	}
+}
+
 // failed classifies an error of RoundTrip. A failed dial proves nothing if the
 // transport had already sent the request on another connection.
 func (a *attempt) failed(err error) (link.Outcome, error) {
 	var op *net.OpError
+	refused := a.refused.Load()
+	if refused != nil {
+		err = *refused
+	}
 	switch {
-	case a.sent.Load():
+	case a.sent.Load() && refused == nil:
 		return link.Unknown, err
 	case errors.Is(err, link.ErrIdentity):
 		if !a.peer.handshakes() { // else a probe finds out itself
@@ -139,6 +161,7 @@ func (a *attempt) failed(err error) (link.Outcome, error) {
 func (p *peer) noteUnidentified() {
 	now := time.Now()
 	p.unidentified.Store(&now)
+	p.doubts.Add(1)
 }
 
 // fromPeer reports whether a response may be treated as the peer's.
@@ -157,10 +180,18 @@ func (a *attempt) fromPeer(response *http.Response, got receipt) bool {
 	if response.Header[headerUndone] != nil {
 		return false
 	}
-	// The peer's middleware may have responded. A proxy can change the server
-	// behind a connection, so that is never enough to acknowledge a write.
+	if response.StatusCode == http.StatusTooManyRequests {
+		return true
+	}
+	// The peer's middleware may have responded. If the peer has the address now, it
+	// had it then.
+	if proved, err := a.check(); proved || err != nil {
+		return proved
+	}
+	// A proxy can change the server behind a connection, so an earlier proof is never
+	// enough to acknowledge a write.
 	acknowledges := response.StatusCode < http.StatusBadRequest && a.r.Method != http.MethodGet && a.r.Method != http.MethodHead
-	return c != nil && c.identified.Load() && !acknowledges || response.StatusCode == http.StatusTooManyRequests
+	return c != nil && c.identified.Load() && !acknowledges
 }
 
 // informational relays a 1xx response.

@@ -63,8 +63,7 @@ func TestAddressReused(t *testing.T) {
 					other.own(other.joinAt("owner", owner.addr))
 				}
 				s.want(s.send("DELETE", entry.url(), "", "Authorization", "secret"), "503", "did not prove its identity")
-				unchecked := stranger == "web server" && mode == "opaque transport" // only its response is checked
-				if n := executed.Load(); n > 0 && !unchecked {
+				if n := executed.Load(); n > 0 {
 					t.Errorf("the stranger ran %d requests", n)
 				}
 				var metrics strings.Builder

@@ -30,7 +30,11 @@ type peer struct {
 
 	unanswered   atomic.Bool               // no response has arrived since the last request was sent
 	unidentified atomic.Pointer[time.Time] // when a response last failed the identity check, if none passed since
-	suspected    atomic.Pointer[time.Time] // when screen first rejected the server
+	suspected    atomic.Pointer[time.Time] // when the server first responded unlike this replica's
+
+	doubts   atomic.Uint64 // counts the events after which another server may have the address
+	cleared  atomic.Uint64 // the value of doubts before the last check that passed
+	checking chan struct{} // held during such a check
 }
 
 // ParseAddr parses a replica's address: HOST:PORT or a URL.
@@ -64,6 +68,7 @@ func Manageable(rt http.RoundTripper) *http.Transport {
 
 func newPeer(proxy *Proxy, to Target) *peer {
 	p := &peer{proxy: proxy, advert: to.Advert, id: to.Advert.Identity(), base: ParseAddr(to.Addr), transport: proxy.Transport}
+	p.checking = make(chan struct{}, 1)
 	t := Manageable(proxy.Transport)
 	if t == nil {
 		return p

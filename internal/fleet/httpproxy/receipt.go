@@ -18,7 +18,7 @@ type receipt struct {
 	proof, replica string
 	buffered       bool     // "buffered": the handler has returned
 	length         bool     // "length": the handler set Content-Length itself
-	sum            string   // "sum=STATUS:CRC", if the envelope asked for it
+	sum            string   // "sum=STATUS:LENGTH:CRC", if the envelope asked for it
 	unset          []string // "unset=NAME": a header that the handler removed
 }
 

@@ -8,8 +8,6 @@ import (
 	"maps"
 	"net/http"
 	"slices"
-	"strconv"
-	"strings"
 	"sync"
 	"time"
 
@@ -27,8 +25,6 @@ func recycle(buf *bytes.Buffer) {
 	}
 }
 
-var errRewritten = &StatusError{http.StatusBadGateway, "the request ran, but middleware would rewrite its response on both replicas; " + skipHint}
-
 // relay sends the peer's response to the client.
 func (a *attempt) relay(response *http.Response, got receipt) (link.Outcome, error) {
 	delete(response.Header, headerReceipt)
@@ -44,7 +40,7 @@ func (a *attempt) relay(response *http.Response, got receipt) (link.Outcome, err
 		if complete = err == io.EOF; err != nil && !complete {
 			return link.Unknown, err
 		}
-		if a.rewritten(response.StatusCode, got.sum, buf.Bytes()) {
+		if a.rewritten(response.StatusCode, got.sum, buf.Bytes()) && !a.decompress(response, got.sum, buf) {
 			return link.Done, errRewritten
 		}
 	}
@@ -68,16 +64,6 @@ func (a *attempt) relay(response *http.Response, got receipt) (link.Outcome, err
 		a.w.Header()[name] = values
 	}
 	return link.Done, nil
-}
-
-// rewritten reports whether the owner's middleware changed the body of a successful
-// response. Middleware that changes the status has replaced the response instead.
-func (a *attempt) rewritten(status int, sum string, body []byte) bool {
-	if sum == "" || status/100 != 2 || status == http.StatusNoContent || a.r.Method == http.MethodHead {
-		return false
-	}
-	written, sameStatus := strings.CutPrefix(sum, strconv.Itoa(status)+":")
-	return sameStatus && written != checksum(body)
 }
 
 func (a *attempt) writeHeader(response *http.Response, got receipt, trailers []string) {

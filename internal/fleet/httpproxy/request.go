@@ -17,9 +17,9 @@ import (
 // request builds the request that goes to the peer.
 func (a *attempt) request(ctx context.Context) (*http.Request, error) {
 	r := a.r
-	a.setURL()
+	a.setTarget()
 	out := (&http.Request{
-		Method: r.Method, URL: &a.url, Host: r.Host, Header: make(http.Header, len(r.Header)+3),
+		Method: r.Method, URL: a.urlAt(a.peer.base), Host: r.Host, Header: make(http.Header, len(r.Header)+3),
 		Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1,
 	}).WithContext(ctx)
 	var e envelope
@@ -46,23 +46,29 @@ func (a *attempt) request(ctx context.Context) (*http.Request, error) {
 	return out, nil
 }
 
-// setURL uses the target that the client sent: middleware may have rewritten
+// setTarget uses the target that the client sent: middleware may have rewritten
 // Request.URL, and will do so again at the owner.
-func (a *attempt) setURL() {
-	sent, base := a.r.URL, a.peer.base
-	if sent.RequestURI() != a.r.RequestURI {
+func (a *attempt) setTarget() {
+	a.target = *a.r.URL
+	if a.target.RequestURI() != a.r.RequestURI {
 		if original, err := url.ParseRequestURI(a.r.RequestURI); err == nil {
-			sent = original
+			a.target = *original
 		}
 	}
-	a.url = url.URL{Scheme: base.Scheme, Host: base.Host, Path: sent.Path, RawPath: sent.RawPath, RawQuery: sent.RawQuery, ForceQuery: sent.ForceQuery}
+}
+
+// urlAt returns the request's URL at a replica's address.
+func (a *attempt) urlAt(base *url.URL) *url.URL {
+	sent := &a.target
+	u := &url.URL{Scheme: base.Scheme, Host: base.Host, Path: sent.Path, RawPath: sent.RawPath, RawQuery: sent.RawQuery, ForceQuery: sent.ForceQuery}
 	if base.Path != "" {
-		a.url.Path = strings.TrimSuffix(base.Path, "/") + sent.Path
-		a.url.RawPath = strings.TrimSuffix(base.EscapedPath(), "/") + sent.EscapedPath()
+		u.Path = strings.TrimSuffix(base.Path, "/") + sent.Path
+		u.RawPath = strings.TrimSuffix(base.EscapedPath(), "/") + sent.EscapedPath()
 	}
 	if base.RawQuery != "" {
-		a.url.RawQuery = strings.TrimSuffix(base.RawQuery+"&"+sent.RawQuery, "&")
+		u.RawQuery = strings.TrimSuffix(base.RawQuery+"&"+sent.RawQuery, "&")
 	}
+	return u
 }
 
 func (a *attempt) copyHeader(h http.Header, e *envelope) {

@@ -9,7 +9,6 @@ import (
 	"maps"
 	"net"
 	"net/http"
-	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -90,7 +89,7 @@ func (a *Response) sign(buffered bool) {
 	r := x.proxy.receipt()
 	r.buffered, r.length = buffered, h["Content-Length"] != nil
 	if buffered && x.origin.wantSum {
-		r.sum = strconv.Itoa(cmp.Or(a.status, http.StatusOK)) + ":" + checksum(a.kept.Bytes())
+		r.sum = responseSum(cmp.Or(a.status, http.StatusOK), a.kept.Bytes())
 	}
 	for name := range a.before {
 		if len(h[name]) == 0 {
