@@ -11,9 +11,9 @@ import (
 
 // ReplicaConfig returns the TLS configuration for both ends of a connection
 // between replicas of a fleet. Each end presents the certificate that it uses
-// with the cluster, and requires at least the [Lease] role of the other end.
-// Credentials are read at every handshake.
-func (t *TLS) ReplicaConfig() *tls.Config {
+// with the cluster, and requires at least the [Lease] role of the other end for the
+// keys under prefix. Credentials are read at every handshake.
+func (t *TLS) ReplicaConfig(prefix string) *tls.Config {
 	return &tls.Config{
 		MinVersion:             tls.VersionTLS13,
 		SessionTicketsDisabled: true,
@@ -21,13 +21,13 @@ func (t *TLS) ReplicaConfig() *tls.Config {
 		GetCertificate:         func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return t.Credentials.Certificate() },
 		GetClientCertificate:   func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return t.Credentials.Certificate() },
 		InsecureSkipVerify:     true, // VerifyConnection checks the chain, and the role instead of a host name
-		VerifyConnection:       t.verifyReplica,
+		VerifyConnection:       func(state tls.ConnectionState) error { return t.verifyReplica(state, prefix) },
 	}
 }
 
 // ValidateReplica is [TLS.Validate] for a replica of a fleet. It also returns an
 // error if peers with the same settings would reject the role of its certificate.
-func (t *TLS) ValidateReplica() error {
+func (t *TLS) ValidateReplica(prefix string) error {
 	if t == nil {
 		return nil
 	}
@@ -45,10 +45,10 @@ func (t *TLS) ValidateReplica() error {
 	if err != nil {
 		return err
 	}
-	return t.checkReplicaRole(leaf)
+	return t.checkReplicaRole(leaf, prefix)
 }
 
-func (t *TLS) verifyReplica(state tls.ConnectionState) error {
+func (t *TLS) verifyReplica(state tls.ConnectionState, prefix string) error {
 	roots, err := t.Credentials.Roots()
 	if err != nil {
 		return err
@@ -57,12 +57,12 @@ func (t *TLS) verifyReplica(state tls.ConnectionState) error {
 	if err := verify(state.PeerCertificates, roots, time.Now(), x509.ExtKeyUsageClientAuth); err != nil {
 		return err
 	}
-	return t.checkReplicaRole(state.PeerCertificates[0])
+	return t.checkReplicaRole(state.PeerCertificates[0], prefix)
 }
 
-func (t *TLS) checkReplicaRole(leaf *x509.Certificate) error {
-	if role := t.role(leaf); role < Lease {
-		return fmt.Errorf("certificate for %.200q has role %s, but a replica needs lease: add its name to TLS.Allow", strings.Join(namesOf(leaf), ", "), role)
+func (t *TLS) checkReplicaRole(leaf *x509.Certificate, prefix string) error {
+	if role := t.caller(leaf).RoleFor(prefix); role < Lease {
+		return fmt.Errorf("certificate for %.200q has role %s for keys under %q, but a replica needs lease: add its name to TLS.AllowPrefixes or TLS.Allow", strings.Join(namesOf(leaf), ", "), role, prefix)
 	}
 	return nil
 }

@@ -138,7 +138,7 @@ func (c Config[T]) validate() (Config[T], error) {
 			TLSHandshakeTimeout: time.Second, ForceAttemptHTTP2: true, MaxIdleConnsPerHost: 256, IdleConnTimeout: time.Minute,
 		}
 	}
-	if err := c.TLS.ValidateReplica(); err != nil {
+	if err := c.TLS.ValidateReplica(c.Name + "/"); err != nil {
 		return c, fmt.Errorf("invalid TLS settings for fleet %s: %w", c.Name, err)
 	}
 	if c.TLS != nil && httpproxy.Manageable(c.Transport) == nil {

@@ -34,7 +34,7 @@ func (f *Fleet[T]) initPeers() {
 		p.local.Dial = t.DialContext
 	}
 	if cfg.TLS != nil {
-		p.local.TLS = cfg.TLS.ReplicaConfig()
+		p.local.TLS = cfg.TLS.ReplicaConfig(cfg.Name + "/")
 		p.advert += link.Handshake + link.TLS
 		p.local.RequireTLS = !cfg.TLS.Migrate
 	}

@@ -150,6 +150,9 @@ func TestMutualTLS(t *testing.T) {
 	strict, migrating, reader := ca.issue("lease"), ca.issue("lease"), ca.issue("read")
 	migrating.Migrate = true
 	reader.Allow = map[string]auth.Role{"read": auth.Lease, "lease": auth.Lease}
+	limited := ca.issue("ours")
+	limited.AllowPrefixes = map[string][]auth.Rule{"ours": {{Role: auth.Lease, Prefix: "svc/"}}, "read": {{Role: auth.Lease, Prefix: "svc2/"}}}
+	reader.Allow["ours"] = auth.Lease
 	foreign := &auth.TLS{Credentials: credentials{newAuthority(t).certificate("lease"), ca.roots}}
 	for name, c := range map[string]struct {
 		entry, owner *auth.TLS
@@ -157,6 +160,8 @@ func TestMutualTLS(t *testing.T) {
 		plain        bool
 	}{
 		"client certificates":     {strict, strict, "200 owner", false},
+		"role for this fleet":     {limited, limited, "200 owner", false},
+		"role for another fleet":  {reader, limited, "503", false},
 		"node certificate":        {strict, ca.issue(auth.DefaultNodeName), "200 owner", false},
 		"sender of another CA":    {foreign, strict, "503", false},
 		"owner of another CA":     {strict, foreign, "503", false},
