@@ -174,7 +174,8 @@ func TestQuarantineOnDemand(t *testing.T) {
 func TestCallsBetweenTenantsInADrain(t *testing.T) {
 	overHTTP := func(_ context.Context, r *replica, tenant string) { r.expect(tenant, 200) }
 	for name, call := range map[string]func(context.Context, *replica, string){
-		"over HTTP": overHTTP,
+		"over HTTP":               overHTTP,
+		"through another replica": func(_ context.Context, r *replica, tenant string) { r.all[1].expect(tenant, 200) },
 		"by Do": func(ctx context.Context, r *replica, tenant string) {
 			if err := r.follow(func(at *replica) error { return at.Do(ctx, tenant, noWork) }); err != nil {
 				r.Error(err)
@@ -205,7 +206,7 @@ func TestCallsBetweenTenantsInADrain(t *testing.T) {
 }
 
 func TestStreamsCostADrainOneGracePeriod(t *testing.T) {
-	inWorld(t, 1, 1000, asIs, func(w *world, all []*replica) {
+	inWorld(t, 1, 400, asIs, func(w *world, all []*replica) {
 		for _, name := range w.names {
 			all[0].occupy(name)
 		}

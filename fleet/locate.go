@@ -142,6 +142,9 @@ func (f *Fleet[T]) locate(ctx context.Context, q *query) (*openTenant[T], <-chan
 	if err := f.quarantineError(name); err != nil && f.openTenants[name] == nil {
 		return nil, nil, err
 	}
+	if owner := f.stalledOwner(name); owner != nil {
+		return nil, nil, elsewhere(name, owner)
+	}
 	if mine && f.waiting[name].deletes == 0 && f.bars[name] == 0 {
 		f.take(name, false)
 	}
@@ -150,6 +153,28 @@ func (f *Fleet[T]) locate(ctx context.Context, q *query) (*openTenant[T], <-chan
 		q.attempt, q.current = t, mine || q.attempt != nil
 	}
 	return nil, f.nextChange(name), nil
+}
+
+// stalledOwner returns the replica that is slow to hand a tenant over, or nil. Its
+// running requests may be waiting for one that waits here, which it can admit only
+// if that is forwarded. The caller holds the lock.
+func (f *Fleet[T]) stalledOwner(name string) *state.Peer {
+	t := f.table.Lookup(name)
+	if t == nil || !t.Served() || !t.Taker.Runs() || t.Taker == t.Owner || f.isMe(t.Owner) || t.Owner.Legacy() {
+		return nil
+	}
+	stall := f.reliefPeriod() / 10
+	switch age := time.Since(t.Ready); {
+	case age < stall:
+		time.AfterFunc(stall-age, func() {
+			f.mu.Lock()
+			defer f.mu.Unlock()
+			f.changed(name)
+		})
+	case age < f.reliefPeriod():
+		return t.Owner
+	}
+	return nil
 }
 
 // responsible reports whether this replica should acquire a tenant that it does

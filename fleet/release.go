@@ -150,15 +150,19 @@ func (f *Fleet[T]) graceOver(p *tenancy[T], held time.Time) bool {
 	return busy && (time.Since(held) >= grace || f.leaves() && min(time.Since(f.leftAt), time.Since(newest)) >= grace)
 }
 
+// reliefPeriod is how long a stalled move may admit any request.
+func (f *Fleet[T]) reliefPeriod() time.Duration { return f.cfg.Patience / 5 }
+
 // relieve admits held requests that the running ones may be waiting for, while
 // enough of the grace period is left for them to finish.
 func (f *Fleet[T]) relieve(p *tenancy[T], held time.Duration) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	newest, _ := p.requests.activity()
 	limit := admitNone
 	switch {
 	case p.broken || p.deletion != nil || p.ctx.Err() != nil:
-	case held < f.cfg.Patience/5:
+	case max(held, time.Since(newest)) < f.reliefPeriod(): // older requests are streams, or too slow to admit more of
 		limit = admitAll
 	case held < f.cfg.Patience*3/5:
 		limit = admitNested

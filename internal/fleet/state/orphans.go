@@ -91,7 +91,7 @@ func (t *Table) OrphansFor(owner string, now time.Time) (mine []*Tenant) {
 		return nil
 	}
 	peers := slices.DeleteFunc(t.Running(), func(p *Peer) bool { return !t.Takes(p) })
-	s := placement.Situation{RoundUp: slices.ContainsFunc(peers, (*Peer).legacy)}
+	s := placement.Situation{RoundUp: slices.ContainsFunc(peers, (*Peer).Legacy)}
 	weights := t.weights.current(now)
 	if s.RoundUp {
 		weights = scale{unit: 1}

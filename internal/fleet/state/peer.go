@@ -55,8 +55,8 @@ const AttrPlaced = "placed"
 // Protocol is the version of the fleet protocol.
 const Protocol = "2"
 
-// legacy reports whether a member speaks version 1 of the protocol.
-func (p *Peer) legacy() bool { return !p.Attrs.Has(AttrProtocol) }
+// Legacy reports whether a member speaks version 1 of the protocol.
+func (p *Peer) Legacy() bool { return !p.Attrs.Has(AttrProtocol) }
 
 func (p *Peer) markBack() { p.gone, p.markGone = context.WithCancel(context.Background()) }
 

@@ -34,7 +34,7 @@ func (t *Table) putReport(rest string, r tenure.Record, now time.Time) {
 // protocol 1 runs, because that one would not act on the result.
 func (t *Table) ring() []*Peer {
 	running := t.Running()
-	if slices.ContainsFunc(running, (*Peer).legacy) {
+	if slices.ContainsFunc(running, (*Peer).Legacy) {
 		return nil
 	}
 	return slices.DeleteFunc(running, func(p *Peer) bool { return p.Addr == "" || p.Leaving })

@@ -121,7 +121,7 @@ func (t *Table) All() iter.Seq[*Tenant] { return t.tenants.all() }
 
 // Complete reports whether a tenant that the table lacks is really not listed,
 // and not merely waiting for its first placement.
-func (t *Table) Complete() bool { return t.placed || t.planner.Runs() && t.planner.legacy() }
+func (t *Table) Complete() bool { return t.placed || t.planner.Runs() && t.planner.Legacy() }
 
 // Len returns the number of tenant entries.
 func (t *Table) Len() int { return len(t.tenants.list) }
@@ -184,7 +184,7 @@ func (t *Table) Put(r tenure.Record, now time.Time) *Tenant {
 		n := t.Tenant(rest)
 		u := n.disturb()
 		if r.Held {
-			u.Taker, u.Ticket = t.Peer(r.Owner), r.Epoch
+			u.Taker, u.Ticket, u.Ready = t.Peer(r.Owner), r.Epoch, now
 		} else if r.Epoch >= u.Ticket {
 			u.Taker = nil
 		}

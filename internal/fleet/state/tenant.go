@@ -26,6 +26,7 @@ type unrest struct {
 	lister    *Peer     // the planner that says so
 	Retired   bool
 	Taker     *Peer         // who is ready to take it over
+	Ready     time.Time     // since when
 	Ticket    uint64        // the epoch of what the taker holds
 	plans     []plannedMove // oldest first
 	Barred    []*Peer
