@@ -193,11 +193,15 @@ func (f *Fleet[T]) leaveQueues() {
 func (f *Fleet[T]) checkLeases() {
 	for task.Sleep(f.life, f.cfg.TTL/tendings); f.life.Err() == nil; task.Sleep(f.life, f.cfg.TTL/tendings) {
 		f.mu.Lock()
-		for name := range f.openTenants {
-			f.reconcile(f.table.Tenant(name))
+		for name, p := range f.openTenants {
+			if p.opened.Err() != nil { // its gate has closed
+				f.reconcile(f.table.Tenant(name))
+			}
 		}
 		for _, t := range f.table.Peer(f.me).Tenants {
-			f.reconcile(t)
+			if t.Taker != nil || f.openTenants[t.Name] == nil {
+				f.reconcile(t)
+			}
 		}
 		f.adopt()
 		f.mu.Unlock()

@@ -97,7 +97,8 @@ const (
 	restPerPlan = 3
 	// plansApart is the least time between two plans that no change calls for, as a
 	// multiple of the last plan's duration. A plan reads every tenant.
-	plansApart = 20
+	plansApart       = 20
+	plansApartMoving = 400 // while there is a backlog, which each plan interrupts
 	// mostMoving is how many tenants are on their way to one replica at once.
 	mostMoving = 32
 	// sick is how many tenants that others have open a replica can't open before
@@ -248,6 +249,9 @@ func (p *Planner) plan(ctx context.Context) time.Duration {
 		}
 	}
 	p.Mu.Unlock()
+	if len(p.backlog) > 0 {
+		p.expires = now.Add(max(planEvery, plansApartMoving*took))
+	}
 	p.evening = counts[placement.Balance] > 0
 	for why, count := range counts {
 		if !slices.Contains(p.logged, why) {
