@@ -165,6 +165,9 @@ func (f *Fleet[T]) finish(name string, t *taking, err error) {
 	}
 }
 
+// maxArriving is how many moved tenants may wait for or be in Open before further moves pause.
+const maxArriving = 3 * mostOpening
+
 // acquire gets the tenant's lease: from its owner, who gives it when it sees
 // that this replica is ready, or in the queue after one who is gone.
 func (f *Fleet[T]) acquire(ctx context.Context, name string, t *taking) error {
@@ -193,6 +196,11 @@ func (f *Fleet[T]) acquire(ctx context.Context, name string, t *taking) error {
 			return err
 		}
 	}
+	for f.arriving.Load() >= maxArriving { // the owner keeps serving meanwhile
+		if task.Sleep(ctx, collect); ctx.Err() != nil {
+			return ctx.Err()
+		}
+	}
 	f.mu.Lock()
 	t.ready = true
 	f.mu.Unlock()
@@ -205,6 +213,8 @@ func (f *Fleet[T]) acquire(ctx context.Context, name string, t *taking) error {
 	if err != nil {
 		return err
 	}
+	f.arriving.Add(1)
+	defer f.arriving.Add(-1)
 	return f.open(name, lease)
 }
 

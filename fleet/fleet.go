@@ -7,6 +7,7 @@ import (
 	"net/url"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"example.com/tenure"
@@ -40,6 +41,7 @@ type Fleet[T any] struct {
 	openers      *task.Pool // for tenants that arrive in bulk
 	closers      *task.Pool
 	tenantLog    *task.SummaryLog
+	arriving     atomic.Int32  // tenants that were handed over and are not open yet
 	woken        chan struct{} // holds a token if there may be tenants to take
 	opening      chan struct{} // as many places as tenants may be opened at once
 

@@ -36,6 +36,22 @@ func TestDrainPlansRarely(t *testing.T) {
 	})
 }
 
+func TestDrainKeepsPaceWithOpen(t *testing.T) {
+	inWorld(t, 1, 500, asIs, func(w *world, all []*replica) {
+		w.openTime = time.Second
+		w.join("r2")
+		time.Sleep(time.Second)
+		fewest := len(w.names)
+		stop := repeat(1, func(int) { time.Sleep(100 * time.Millisecond); fewest = min(fewest, w.total()) })
+		err := all[0].drain()
+		time.Sleep(5 * time.Second)
+		if stop(); err != nil || fewest < 230 {
+			t.Errorf("%d tenants were paused at the same time; error %v", len(w.names)-fewest, err)
+		}
+		w.spread(1)
+	})
+}
+
 func TestLargeFailoverUsesFewGoroutines(t *testing.T) {
 	skipIfShort(t)
 	inWorld(t, 2, 12_000, asIs, func(w *world, all []*replica) {

@@ -28,8 +28,30 @@ type proposal struct {
 }
 
 // ownerWait is how long a proposal that waits only for the tenant's owner counts
-// toward mostMoving. Long requests at the owner put no load on the target.
+// toward the window. Long requests at the owner put no load on the target.
 const ownerWait = 200 * time.Millisecond
+
+const (
+	// A target's window grows by one for each fastPerPlace moves that take less than
+	// fastMove, up to maxWindow, so that a large drain shares its commits.
+	fastMove     = 500 * time.Millisecond
+	fastPerPlace = 16
+	maxWindow    = 512
+)
+
+// window returns how many tenants may be on their way to a replica.
+func (p *Planner) window(to string) int { return min(mostMoving+p.fast[to]/fastPerPlace, maxWindow) }
+
+// adapt widens a target's window after a fast move, and narrows it otherwise.
+func (p *Planner) adapt(m proposal, moved bool) {
+	if len(p.backlog[m.to]) == 0 {
+		delete(p.fast, m.to)
+	} else if moved && time.Since(m.since) < fastMove {
+		p.fast[m.to] = min(p.fast[m.to]+1, maxWindow*fastPerPlace)
+	} else {
+		p.fast[m.to] = max(p.fast[m.to]-fastPerPlace/2, 0) // a whole slow window halves it
+	}
+}
 
 // nextMoves takes as many moves from the backlog as may start now. Its cost does
 // not depend on the number of tenants.
@@ -43,7 +65,7 @@ func (p *Planner) nextMoves() (next []move) {
 	p.Mu.Lock()
 	defer p.Mu.Unlock()
 	for to, queue := range p.backlog {
-		for ; len(queue) > 0 && moving[to] < mostMoving; queue = queue[1:] {
+		for ; len(queue) > 0 && moving[to] < p.window(to); queue = queue[1:] {
 			if t := p.Table.Lookup(queue[0].tenant); t != nil && t.Epoch == queue[0].epoch && t.Served() {
 				next = append(next, queue[0])
 				moving[to]++
@@ -91,6 +113,7 @@ func (p *Planner) settleMoves() {
 		t, to := p.Table.Tenant(name), p.Table.Peer(m.to)
 		if t.Epoch != m.epoch || t.Abandoned() || !p.Table.Takes(to) || to.Full || t.Retired || slices.Contains(t.Barred, to) || m.lease.Err() != nil || time.Since(m.since) > p.MoveTime {
 			delete(p.proposed, name)
+			p.adapt(m, t.Owner == to)
 			over, p.moved = append(over, m.lease), true
 		} else if m.ready.IsZero() && t.WantedBy(m.to) {
 			m.ready = time.Now()

@@ -37,7 +37,7 @@ type Config struct {
 
 // New returns a planner that does nothing until Run.
 func New(cfg Config) *Planner {
-	return &Planner{Config: cfg, keys: cfg.Table.Keys, news: make(chan struct{}, 1)}
+	return &Planner{Config: cfg, keys: cfg.Table.Keys, fast: make(map[string]int), news: make(chan struct{}, 1)}
 }
 
 // A Planner is what the replica that plans knows beside the table.
@@ -62,6 +62,7 @@ type Planner struct {
 	unhad    []string                 // tenants that are listed, and that nobody ever had
 
 	backlog     map[string][]move   // planned moves that are not proposed yet, by target owner
+	fast        map[string]int      // recent fast moves, by target owner
 	revision    uint64              // of the table at the last plan
 	expires     time.Time           // when the last plan is outdated in any case
 	moved       bool                // a proposal has ended since the last plan
@@ -99,7 +100,7 @@ const (
 	// multiple of the last plan's duration. A plan reads every tenant.
 	plansApart       = 20
 	plansApartMoving = 400 // while there is a backlog, which each plan interrupts
-	// mostMoving is how many tenants are on their way to one replica at once.
+	// mostMoving is how many tenants are on their way to one replica at once, at first.
 	mostMoving = 32
 	// sick is how many tenants that others have open a replica can't open before
 	// it is given no more.
