@@ -60,8 +60,12 @@ func Fleets(ctx context.Context, c Lister) (names []string, err error) {
 			}
 		}
 		cursor = page.Cursor
-		if name, _, nested := strings.Cut(cursor, "/"); nested && found[name] {
-			cursor = name + "0" // '0' follows '/', so this skips the fleet's other keys
+		if cursor == "" || len(page.Views) == 0 {
+			continue
+		}
+		last := page.Views[len(page.Views)-1].Record.Key
+		if name, _, nested := strings.Cut(last, "/"); nested && found[name] && strings.HasSuffix(cursor, last) {
+			cursor = strings.TrimSuffix(cursor, last) + name + "0" // '0' follows '/', so this skips the fleet's other keys
 		}
 	}
 	return names, nil
