@@ -70,6 +70,7 @@ func (f *Fleet[T]) giveBack(t *state.Tenant) {
 	}
 	back := &taking{planned: true, cancel: func() {}}
 	f.taking[t.Name] = back
+	f.expiring[t.Name] = time.Now().Add(f.cfg.TTL)
 	f.work.Go(func() {
 		f.insist(func(ctx context.Context) error {
 			return f.cfg.Cluster.Release(ctx, tenure.ReleaseRequest{Owner: f.me, Endings: []tenure.Ending{ending}})[0].Err
@@ -90,6 +91,7 @@ func (f *Fleet[T]) taken(name string, t *taking) {
 	defer f.mu.Unlock()
 	if f.taking[name] == t {
 		delete(f.taking, name)
+		delete(f.expiring, name)
 	}
 	f.freeSlot(name)
 	f.changed(name)

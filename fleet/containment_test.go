@@ -229,3 +229,12 @@ func TestRemovedMarksLeaveNothing(t *testing.T) {
 		}
 	})
 }
+
+func TestDrainReturnsWithoutTheCluster(t *testing.T) {
+	inWorld(t, 2, 4, asIs, func(w *world, all []*replica) {
+		w.store.SetReachable(false)
+		ctx, cancel := context.WithTimeout(w.Context(), time.Minute)
+		defer cancel()
+		w.must(all[0].Drain(ctx))
+	})
+}

@@ -27,8 +27,8 @@ func (f *Fleet[T]) Drain(ctx context.Context) error {
 	for least, fell := math.MaxInt, time.Now(); ; {
 		f.mu.Lock()
 		left, changed, opens := len(f.taking)+len(f.openTenants), f.nextChange(""), f.opens
-		for p := range f.abandoned {
-			if !time.Now().Before(p.free) { // nothing more can be done for it here
+		for _, free := range f.expiring {
+			if !time.Now().Before(free) { // nothing more can be done for it here
 				left--
 			}
 		}

@@ -52,9 +52,9 @@ type Fleet[T any] struct {
 	joined      bool       // the mode was checked, so the replica may take tenants
 	demand      *demand    // nil unless the tenants are OnDemand
 	waiting     map[string]waiters
-	bars        map[string]int           // that this replica holds, by tenant
-	abandoned   map[*tenancy[T]]struct{} // open tenants whose lease is left to expire
-	opens       int                      // successful calls of Open so far
+	bars        map[string]int       // that this replica holds, by tenant
+	expiring    map[string]time.Time // when leases that could not be released are free, by tenant
+	opens       int                  // successful calls of Open so far
 	crashWatch  crashWatch
 	watching    tenure.Watch  // that the table is kept by; nil while it is made anew
 	ready       chan struct{} // closed once the table is there
@@ -82,7 +82,7 @@ func Join[T any](ctx context.Context, cfg Config[T]) (*Fleet[T], error) {
 		table: state.NewTable(cfg.Name), ready: make(chan struct{}), openTenants: make(map[string]*tenancy[T]), taking: make(map[string]*taking), warming: make(map[string]bool),
 		attrs: url.Values{state.AttrProtocol: {state.Protocol}}, reannounce: make(chan struct{}, 1),
 		waiting: make(map[string]waiters), bars: make(map[string]int),
-		abandoned:  make(map[*tenancy[T]]struct{}),
+		expiring:   make(map[string]time.Time),
 		crashWatch: crashWatch{suspect: make(chan struct{}, 1)},
 		failures:   make(map[string]int), changes: make(map[string]chan struct{}),
 	}

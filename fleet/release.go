@@ -64,7 +64,7 @@ func (f *Fleet[T]) reopen(o *openTenant[T]) {
 func (f *Fleet[T]) closed(p *tenancy[T], again string) {
 	f.mu.Lock()
 	delete(f.openTenants, p.tenant)
-	delete(f.abandoned, p)
+	delete(f.expiring, p.tenant)
 	close(p.over)
 	if p.idle != nil {
 		p.idle.Stop()
@@ -112,6 +112,9 @@ func (f *Fleet[T]) openAgain(name, requestID string, deleting deletion) error {
 // awaitRequests waits until no request of the tenant runs. It returns false if
 // the tenant stays, because the replica that wanted it has withdrawn.
 func (f *Fleet[T]) awaitRequests(p *tenancy[T], to *state.Peer, quiet <-chan struct{}) bool {
+	if _, busy := p.requests.activity(); !busy && to == nil {
+		return true
+	}
 	began := time.Now()
 	check := time.NewTicker(max(f.cfg.Patience/100, time.Millisecond))
 	defer check.Stop()
@@ -193,7 +196,7 @@ func (f *Fleet[T]) abandon(p *tenancy[T]) {
 		p.free = time.Now().Add(f.cfg.TTL)
 	}
 	if !known {
-		f.abandoned[p] = struct{}{}
+		f.expiring[p.tenant] = p.free
 	}
 	if p.abandoned = true; !known && f.life.Err() == nil {
 		f.work.Go(func() { f.bar(p.tenant, p.took, p.over) })
