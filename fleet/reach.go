@@ -1,6 +1,7 @@
 package fleet
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -18,13 +19,30 @@ const (
 	probeTimeout = 3 * time.Second
 	// probeFailures is how many consecutive failures lead to a report.
 	probeFailures = 3
+	// maxCrashWait limits the wait for a crashed replica to become overdue.
+	maxCrashWait = 10 * time.Second
 )
+
+// An outage is a run of failed probes of one replica.
+type outage struct {
+	began    time.Time
+	probes   int
+	reported bool
+}
+
+// reportable reports whether an outage has lasted long enough. A replica with
+// tenants must have renewed its leases meanwhile, or it may simply have crashed.
+func (f *Fleet[T]) reportable(owner string, o outage) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return o.probes >= probeFailures && (len(f.table.Peer(owner).Tenants) == 0 || time.Since(o.began) >= min(f.cfg.TTL, maxCrashWait))
+}
 
 // watchReach probes some peers and reports those that it cannot reach. A replica
 // can renew its leases while its port is dead. The table weighs the reports.
 func (f *Fleet[T]) watchReach() {
 	var signs task.Signs
-	var failures map[string]int // consecutive ones, by owner
+	var failures map[string]outage // by owner
 	due := time.Now().Add(firstProbe)
 	task.Sleep(f.leaving, probeAgain)
 	probed, _ := f.probeTargets() // a later change starts a round immediately
@@ -35,6 +53,7 @@ func (f *Fleet[T]) watchReach() {
 			continue
 		}
 		probed, due = owners, time.Now().Add(probeEvery)
+		began := time.Now()
 		errs := f.probeAll(targets)
 		if f.leaves() {
 			return // the reports last through the drain
@@ -47,19 +66,21 @@ func (f *Fleet[T]) watchReach() {
 			f.cfg.Logger.Warn("no probed replica is reachable; check the network and Config.Addr", "error", errs[0])
 		}
 		before, reports := failures, []string(nil)
-		failures = make(map[string]int)
+		failures = make(map[string]outage)
 		for i, owner := range owners {
-			to := targets[i].Owner
-			switch {
-			case errs[i] == nil && before[owner] >= probeFailures:
+			to, o := targets[i].Owner, before[owner]
+			if errs[i] == nil && o.reported {
 				f.cfg.Logger.Info("replica is reachable again", "replica", to.Replica)
-			case errs[i] != nil && !isolated:
-				failures[owner] = before[owner] + 1
 			}
-			if failures[owner] == probeFailures {
+			if errs[i] == nil || isolated {
+				continue
+			}
+			o.began, o.probes = cmp.Or(o.began, began), o.probes+1
+			if !o.reported && f.reportable(owner, o) {
+				o.reported = true
 				f.cfg.Logger.Warn("replica is unreachable; check its server and Config.Addr", "replica", to.Replica, "addr", to.Addr, "error", errs[i])
 			}
-			if failures[owner] >= probeFailures {
+			if failures[owner] = o; o.reported {
 				reports = append(reports, f.keys.Unreachable(f.me, owner))
 			}
 		}
