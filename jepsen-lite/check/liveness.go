@@ -261,7 +261,7 @@ func faultBetween(h *history.History, from, to time.Duration, of func(kind strin
 // harms reports whether a kind of fault is a reason for a lease to be lost: the
 // others a node has to bear.
 func harms(kind string) bool {
-	return !slices.Contains([]string{"log-stuck", "idle-clients", "greedy-clients", "descriptors", "twin", "copied-folder", "transfer"}, kind)
+	return !slices.Contains([]string{"log-stuck", "idle-clients", "greedy-clients", "descriptors", "twin", "copied-folder", "transfer", "moving-floor"}, kind)
 }
 
 // Conduct is the checker of each node by itself: what an arena saw a node do

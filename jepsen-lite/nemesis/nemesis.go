@@ -61,12 +61,18 @@ func (n *Nemesis) Strike(ctx context.Context) error {
 	begun := time.Now()
 	over := begun.Add(time.Duration(n.Plan.Safety))
 	var faults sync.WaitGroup
+	active := activeFaults{plan: n.Plan}
 	for i := range n.Plan.Faults {
 		f := &n.Plan.Faults[i]
 		faults.Go(func() {
 			if !Sleep(ctx, time.Until(begun.Add(time.Duration(f.At)))) {
 				return
 			}
+			if other := active.add(f); other != nil {
+				n.Arena.Record(history.Event{Kind: history.Note, F: f.Kind, Msg: "skipped: " + other.Kind + " is still active"})
+				return
+			}
+			defer active.remove(f)
 			err := n.fault(ctx, f, over)
 			if err != nil && ctx.Err() == nil { // else it went wrong only because everything ends
 				failing.Do(func() { failure = fmt.Errorf("%s at %v: %w", f.Kind, f.At, err) })

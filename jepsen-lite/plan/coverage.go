@@ -51,6 +51,18 @@ func (d *drawing) coverage(given bool) {
 	away := d.loseLeader(given)
 	d.loseAnswers(given, away, d.loseHolder(given, away))
 	slices.SortStableFunc(p.Faults, func(a, b Fault) int { return int(a.At - b.At) })
+	p.dropConflicts()
+}
+
+// dropConflicts removes the exclusive faults that overlap a fault added for coverage.
+func (p *Plan) dropConflicts() {
+	all := slices.Clone(p.Faults)
+	p.Faults = slices.DeleteFunc(p.Faults, func(f Fault) bool {
+		k, _ := kindOf(f.Kind)
+		return k.exclusive && slices.ContainsFunc(all, func(other Fault) bool {
+			return other.Kind != f.Kind && p.Conflict(&f, &other) && stretch{time.Duration(f.At), f.Ends()}.crosses(&other)
+		})
+	})
 }
 
 // writes reports whether replicas write to durable copies.

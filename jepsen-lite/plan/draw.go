@@ -254,7 +254,7 @@ func (d *drawing) free(f *Fault) bool {
 // apart reports whether a fault leaves those alone that have to be, and is left
 // alone if it has to be. While a cluster is bootstrapped nothing is.
 func (d *drawing) apart(k kind, f *Fault) bool {
-	strikes := func(k kind, f *Fault) bool { return k.links || k.nodes || d.plan.downs(k, f) }
+	strikes := d.plan.disturbs
 	return d.bootstraps || !slices.ContainsFunc(d.plan.Faults, func(other Fault) bool {
 		o, _ := kindOf(other.Kind)
 		return (k.alone && strikes(o, &other) || o.alone && strikes(k, f)) && stretch{time.Duration(f.At), f.Ends()}.crosses(&other)
@@ -390,6 +390,8 @@ func (d *drawing) diskSlow(f *Fault) {
 	d.majority(f)
 	f.Delay = Duration(d.between(time.Millisecond, time.Second))
 }
+
+func (d *drawing) leader(f *Fault) { f.Targets = []string{Leader} }
 
 func (d *drawing) node(f *Fault) { f.Targets = d.some(d.nodes(), 1) }
 

@@ -50,6 +50,9 @@ const (
 	GreedyClients  = "greedy-clients"  // clients list everything, watch everything and send the largest requests, again and again
 	Descriptors    = "descriptors"     // the nodes can open no more files and connections than they have
 	Memory         = "memory"          // the nodes have too little memory
+	MovingFloor    = "moving-floor"    // the forgotten floor moves, as after "tenure cluster --stores-known", and then stops
+	StaleCopy      = "stale-copy"      // the nodes move to another address, and their old data directories start at the old one
+	MissedChange   = "missed-change"   // the node misses a membership change and then has to elect with the new members alone
 )
 
 // Names of targets that are hosts by another name when the fault strikes.
@@ -70,6 +73,7 @@ type kind struct {
 	instant   bool          // it is over as soon as it is taken
 	alone     bool          // it strikes nodes that no other fault keeps from the rest
 	rare      bool          // it exists in few runs, since some checkers are off then
+	exclusive bool          // it expects a healthy cluster; see Plan.Conflict
 	optIn     bool          // a seed never chooses it; Options.Kinds must name it
 	downs     bool          // it keeps the nodes that it strikes from working
 	bootstrap bool          // it can strike while the cluster is bootstrapped
@@ -130,6 +134,9 @@ var kinds = []kind{
 	{name: GreedyClients, arenas: withNodes, shortest: 200 * time.Millisecond, nodes: true, draw: (*drawing).majority},
 	{name: Descriptors, arenas: withNodes, shortest: 200 * time.Millisecond, nodes: true, draw: (*drawing).majority},
 	{name: Memory, arenas: withNodes, shortest: 200 * time.Millisecond, nodes: true, downs: true, draw: (*drawing).majority},
+	{name: MovingFloor, arenas: withNodes, shortest: 4 * time.Second, nodes: true, draw: (*drawing).leader},
+	{name: StaleCopy, arenas: onlyVirtual, alone: true, exclusive: true, shortest: 5 * time.Second, nodes: true, draw: (*drawing).majority},
+	{name: MissedChange, arenas: onlyVirtual, alone: true, exclusive: true, shortest: 5 * time.Second, nodes: true, draw: (*drawing).node},
 	{name: DiskFull, arenas: onlyVirtual, optIn: true, shortest: 200 * time.Millisecond, nodes: true, downs: true, draw: (*drawing).majority},
 }
 
@@ -181,6 +188,17 @@ func (f *Fault) OfLinks() bool {
 	k, _ := kindOf(f.Kind)
 	return k.links
 }
+
+// Conflict reports whether two faults must not be active together: one checks a
+// guarantee that needs an otherwise healthy cluster, and the other disturbs it.
+func (p *Plan) Conflict(a, b *Fault) bool {
+	ka, _ := kindOf(a.Kind)
+	kb, _ := kindOf(b.Kind)
+	return ka.exclusive && p.disturbs(kb, b) || kb.exclusive && p.disturbs(ka, a)
+}
+
+// disturbs reports whether a fault affects nodes or links.
+func (p *Plan) disturbs(k kind, f *Fault) bool { return k.links || k.nodes || p.downs(k, f) }
 
 // Waits reports whether the fault waits for its target to come to a point.
 func (f *Fault) Waits() bool { return f.Point != "" }

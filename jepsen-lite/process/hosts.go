@@ -165,6 +165,8 @@ func (a *arena) Take(ctx context.Context, f *plan.Fault, hosts []string) (nemesi
 	case plan.Move:
 		err := a.move(ctx, hosts, true)
 		return func(ctx context.Context) error { return a.move(ctx, hosts, false) }, err
+	case plan.MovingFloor:
+		return a.moveFloor(ctx, hosts)
 	case plan.LastWill:
 		return a.killWithWill(ctx, hosts)
 	case plan.DiskLost, plan.Membership:

@@ -85,6 +85,8 @@ type arena struct {
 	down      map[string]int // faults that keep a replica from being started
 	calm      time.Duration  // from when on nothing strikes any more
 	replicas  atomic.Bool    // are at work: one that embeds a node starts with it
+	restored  atomic.Bool    // a restore has begun
+	spares    []*server      // temporary members, past and present
 	traps     []*trap        // that wait
 	changing  chan struct{}  // held by who changes the cluster's members
 	left      sync.WaitGroup // what is left of crashed nodes

@@ -74,7 +74,7 @@ func TestEachKindOfFault(t *testing.T) {
 					t.Error(check.Explain(h, v))
 				}
 			}
-			waits := p.Faults[0].Waits() // those may wait in vain
+			waits := p.Faults[0].Waits() || p.Conflict(&p.Faults[0], &p.Faults[0]) // those may wait in vain or be skipped
 			if len(h.Faults) > len(p.Faults) || len(h.Faults) < len(p.Faults) && !waits {
 				t.Errorf("%d of %d faults were taken", len(h.Faults), len(p.Faults))
 			}

@@ -73,12 +73,7 @@ func (a *arena) mayLeave(name string) bool {
 // replaceDisk removes a node from the cluster and gives it an empty disk. The
 // caller keeps it down, and lets it join anew with restart.
 func (a *arena) replaceDisk(s *server) {
-	if !a.untilDone("remove "+s.name, func(ctx context.Context, n *node.Node) error {
-		if err := n.Remove(ctx, s.name); err != nil && !errors.Is(err, tenure.ErrInvalid) { // no member any more
-			return err
-		}
-		return a.lists(ctx, n, s.name, false)
-	}, s.name) {
+	if !a.remove(s) {
 		return
 	}
 	s.turn <- struct{}{}
@@ -88,6 +83,16 @@ func (a *arena) replaceDisk(s *server) {
 	s.joins = true
 	s.mu.Unlock()
 	<-s.turn
+}
+
+// remove removes a member and reports whether that succeeded.
+func (a *arena) remove(s *server) bool {
+	return a.untilDone("remove "+s.name, func(ctx context.Context, n *node.Node) error {
+		if err := n.Remove(ctx, s.name); err != nil && !errors.Is(err, tenure.ErrInvalid) { // no member any more
+			return err
+		}
+		return a.lists(ctx, n, s.name, false)
+	}, s.name)
 }
 
 // awaitMember waits until a node is a voter, and fails the run if it does not
@@ -213,6 +218,7 @@ func (a *arena) restore(_ *plan.Fault, lost []string) func() {
 		a.note("no quorum was lost: another change of the members is under way")
 		return nil
 	}
+	a.restored.Store(true)
 	var newest node.BackupInfo
 	var backup []byte
 	take := func(from func(w io.Writer) (node.BackupInfo, error)) error {
@@ -283,12 +289,37 @@ func (a *arena) move(_ *plan.Fault, names []string) func() {
 		for _, name := range names {
 			s := a.nodes[name]
 			a.bringDown(s)
-			s.mu.Lock()
-			s.moved = moved
-			s.mu.Unlock()
+			s.setMoved(moved)
 			a.restart(s)
 		}
 	}
 	to(true)
 	return func() { to(false) }
+}
+
+func (s *server) setMoved(moved bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.moved = moved
+}
+
+// awaitHealthy waits until every node is ready and is listed as a voter at its
+// current address. It fails the run and returns false if that takes too long.
+func (a *arena) awaitHealthy() bool {
+	return a.untilDone("wait for a healthy cluster", func(ctx context.Context, n *node.Node) error {
+		members, err := n.Members(ctx)
+		if err != nil {
+			return err
+		}
+		for name, s := range a.nodes {
+			self, _ := s.running()
+			if self == nil || !slices.ContainsFunc(members, func(m tenure.Member) bool { return m.ID == name && m.Voter && m.Addr == s.addr() }) {
+				return fmt.Errorf("%s is not a running voter at %s", name, s.addr())
+			}
+			if err := self.Ready(); err != nil {
+				return fmt.Errorf("%s: %w", name, err)
+			}
+		}
+		return nil
+	}, "")
 }

@@ -72,6 +72,9 @@ var takes = map[string]take{
 	plan.Twin:         (*arena).startTwins,
 	plan.CopiedFolder: (*arena).startTwins,
 	plan.Descriptors:  (*arena).limitDescriptors,
+	plan.MovingFloor:  (*arena).moveFloor,
+	plan.StaleCopy:    (*arena).startStaleCopies,
+	plan.MissedChange: (*arena).missChange,
 	plan.Memory:       (*arena).starve,
 	plan.LogStuck:     (*arena).blockLogs,
 }

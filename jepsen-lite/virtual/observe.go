@@ -42,8 +42,7 @@ func (a *arena) watchLeaders() {
 	told := make(map[uint64]bool)
 	failed := make(map[*node.Node]bool)
 	for i := 0; a.sleep(20 * time.Millisecond); i++ {
-		for j := range a.plan.Nodes {
-			s := a.nodes[plan.NodeName(j)]
+		for _, s := range a.servers() {
 			n, run := s.running()
 			if n == nil {
 				continue
@@ -70,8 +69,7 @@ func (a *arena) watchLeaders() {
 
 // sums writes down the checksum of each node's state.
 func (a *arena) sums() {
-	for i := range a.plan.Nodes {
-		s := a.nodes[plan.NodeName(i)]
+	for _, s := range a.servers() {
 		if n, _ := s.running(); n != nil {
 			if st := n.Status(); st.AppliedIndex > 0 && st.Role != tenure.RoleStopped {
 				a.Record(history.Event{Kind: history.Sum, Node: s.name, Index: st.AppliedIndex, Sum: fmt.Sprintf("%016x", st.Checksum)})
@@ -138,8 +136,7 @@ type told struct {
 func (a *arena) writeLog(commits map[string]uint64) {
 	log, differ := make(map[uint64]told), make(map[uint64]told)
 	commit := uint64(0)
-	for i := range a.plan.Nodes {
-		s := a.nodes[plan.NodeName(i)]
+	for _, s := range a.servers() {
 		for i, disk := range s.disks {
 			upTo := uint64(0)
 			if i == len(s.disks)-1 {
@@ -184,7 +181,7 @@ func describe(entry *raft.Log) string {
 
 // storedAt returns when the first disk came to store an entry.
 func (a *arena) storedAt(entry *raft.Log) (first time.Duration) {
-	for _, s := range a.nodes {
+	for _, s := range a.servers() {
 		for _, disk := range s.disks {
 			if at, known := disk.storedAt(entry); known && (first == 0 || at.Sub(a.start) < first) {
 				first = at.Sub(a.start)
@@ -226,7 +223,7 @@ func (a *arena) leaks(waiters int) {
 	a.goroutines()
 	conns, listeners := a.net.open()
 	files := 0
-	for _, s := range a.nodes {
+	for _, s := range a.servers() {
 		for _, disk := range s.disks {
 			files += disk.uses()
 		}

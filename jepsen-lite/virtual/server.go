@@ -35,6 +35,23 @@ type server struct {
 	excused map[int]bool // incarnations that a fault gave a reason to stop
 }
 
+func (a *arena) newServer(name string) *server {
+	s := &server{arena: a, name: name, turn: make(chan struct{}, 1), excused: make(map[int]bool)}
+	s.insertDisk()
+	return s
+}
+
+// servers returns every server that has ever been a member.
+func (a *arena) servers() []*server {
+	var all []*server
+	for i := range a.plan.Nodes {
+		all = append(all, a.nodes[plan.NodeName(i)])
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return append(all, a.spares...)
+}
+
 func addr(name string) string { return name + ":7400" }
 
 // addr is where the server's node listens now.
@@ -51,9 +68,7 @@ func (s *server) addr() string {
 func (a *arena) bootstrap() error {
 	for i := range a.plan.Nodes {
 		name := plan.NodeName(i)
-		s := &server{arena: a, name: name, turn: make(chan struct{}, 1), excused: make(map[int]bool)}
-		s.insertDisk()
-		a.nodes[name] = s
+		a.nodes[name] = a.newServer(name)
 		a.addrs = append(a.addrs, addr(name))
 	}
 	for i := range a.plan.Nodes {

@@ -160,7 +160,7 @@ func floorAfter(s fsm.Settings) string {
 	switch {
 	case s.ResumeFloor:
 		return history.FloorMoving
-	case s.ClusterID != "" && s.Version >= 2:
+	case s.StopFloor, s.ClusterID != "" && s.Version >= 2:
 		return history.FloorStopped
 	}
 	return ""
