@@ -15,5 +15,5 @@
 //	}
 //
 // It needs loopback, and on it what the adapter does; no privilege. The page
-// docs/testing.md has a whole adapter.
+// docs/guides/fault-testing.md has a whole adapter.
 package jepsenlite

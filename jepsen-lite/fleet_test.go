@@ -231,7 +231,7 @@ func TestUnsupported(t *testing.T) {
 func TestNothingToJudge(t *testing.T) {
 	b := &book{name: t.Name()}
 	r := jepsenlite.Run(b, toyConfig(t, &inProcess{values: make(map[string][]uint64), mute: true}))
-	if r != nil || !strings.Contains(b.errs.String(), "nothing to judge") {
+	if r != nil || !strings.Contains(b.errs.String(), "nothing to check") {
 		t.Errorf("%v, %s", r, &b.errs)
 	}
 }

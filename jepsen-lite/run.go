@@ -45,7 +45,7 @@ func RunPlan(t *testing.T, p *plan.Plan, o Options) (*report.Report, error) {
 		return nil, err
 	}
 	if err := os.MkdirAll(filepath.Join(o.Dir, LogFolder), 0o755); err != nil {
-		return nil, fmt.Errorf("make the run's folder: %w", err)
+		return nil, fmt.Errorf("create the run directory: %w", err)
 	}
 	history, err := history.Create(filepath.Join(o.Dir, HistoryFile))
 	if err != nil {
@@ -88,7 +88,7 @@ func inVirtualTime(t *testing.T, p *plan.Plan, o Options, w *history.Writer, ter
 	start := time.Now()
 	err := virtual.Do(t, virtual.Run{Plan: p, History: w, Terms: terms, Log: logs.file})
 	took, lasted := time.Since(start), w.Progress().Elapsed
-	say(o.Out, "%v of the cluster's time took %v: %.0f times as fast\n",
+	say(o.Out, "%v of cluster time took %v: %.0f times as fast\n",
 		lasted.Round(time.Second), took.Round(time.Millisecond), lasted.Seconds()/took.Seconds())
 	return errors.Join(err, logs.close())
 }
@@ -115,7 +115,7 @@ func Judge(path, dir string, out io.Writer) (*report.Report, error) {
 	r := report.New(h, check.Judge(h))
 	if dir != "" {
 		if err := os.MkdirAll(dir, 0o755); err != nil {
-			return nil, fmt.Errorf("make the report's folder: %w", err)
+			return nil, fmt.Errorf("create the report directory: %w", err)
 		}
 		if err := r.WriteFiles(dir); err != nil {
 			return nil, err
@@ -131,7 +131,7 @@ func onOff(on bool) string {
 	if on {
 		return "on"
 	}
-	return "off: clocks leave the margin"
+	return "off: clock faults exceed the margin"
 }
 
 // say tells a person something. That nobody listens is no error of the run's.

@@ -333,7 +333,7 @@ func (r *run) end(rep *report.Report, err error) {
 	good := err == nil && rep.Judgement.Verdict == check.Valid
 	switch {
 	case err != nil && rep != nil:
-		t.Errorf("jepsen-lite: the run was not carried out as planned, and judged as far as it went, %s: %v", rep.Judgement.Verdict, err)
+		t.Errorf("jepsen-lite: the run did not finish its plan (verdict so far: %s): %v", rep.Judgement.Verdict, err)
 	case err != nil:
 		t.Errorf("jepsen-lite: %v", err)
 	case rep.Judgement.Verdict == check.Violated:

@@ -31,7 +31,7 @@ func tryMutants(args []string, env environment) (int, error) {
 	}
 	if *arena == plan.Process {
 		if chosen = inProcesses(chosen, env); len(chosen) == 0 {
-			return 0, fmt.Errorf("%w: --only names no defect that can be tried with real processes", errUsage)
+			return 0, fmt.Errorf("%w: --only names no mutant that the process arena can run", errUsage)
 		}
 	}
 	switch {
@@ -62,7 +62,7 @@ func inProcesses(defects []mutants.Defect, env environment) []mutants.Defect {
 	for i := range defects {
 		d, err := defects[i].In(plan.Process)
 		if err != nil {
-			fmt.Fprintf(env.stderr, "left out: %v\n", err)
+			fmt.Fprintf(env.stderr, "skipped: %v\n", err)
 			continue
 		}
 		there = append(there, *d)
@@ -87,7 +87,7 @@ func choose(names []string) ([]mutants.Defect, error) {
 			for _, d := range all {
 				known = append(known, d.Name)
 			}
-			return nil, fmt.Errorf("%w: --only %q must be of %s", errUsage, name, strings.Join(known, ", "))
+			return nil, fmt.Errorf("%w: --only %q must be one of %s", errUsage, name, strings.Join(known, ", "))
 		}
 		chosen = append(chosen, all[i])
 	}

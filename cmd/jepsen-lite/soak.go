@@ -61,9 +61,9 @@ func (s *soak) run(seed, n uint64) int {
 	defer stop()
 	s.next, s.end, s.tally = seed, seed+n, make(map[check.Verdict]int)
 	if n == endless {
-		fmt.Fprintf(s.env.stdout, "runs from %d on for %v, %d at once\n", seed, s.lasting, s.jobs)
+		fmt.Fprintf(s.env.stdout, "runs from seed %d for %v, %d in parallel\n", seed, s.lasting, s.jobs)
 	} else {
-		fmt.Fprintf(s.env.stdout, "%d runs, %d to %d, %d at once\n", n, seed, seed+n-1, s.jobs)
+		fmt.Fprintf(s.env.stdout, "%d runs, %d to %d, %d in parallel\n", n, seed, seed+n-1, s.jobs)
 	}
 	s.begun = time.Now()
 	var workers sync.WaitGroup
@@ -76,7 +76,7 @@ func (s *soak) run(seed, n uint64) int {
 	}
 	workers.Wait()
 	if ctx.Err() != nil {
-		fmt.Fprintln(s.env.stdout, "interrupted: the runs under way are not counted")
+		fmt.Fprintln(s.env.stdout, "interrupted: unfinished runs are not counted")
 	}
 	s.sum(time.Since(s.begun))
 	switch {
@@ -141,9 +141,9 @@ func (s *soak) sum(took time.Duration) {
 	for _, n := range s.tally {
 		runs += n
 	}
-	fmt.Fprintf(s.env.stdout, "%d runs: %d valid, %d unknown, %d violations, %d that could not be carried out\n",
+	fmt.Fprintf(s.env.stdout, "%d runs: %d valid, %d unknown, %d violations, %d failed to run\n",
 		runs, s.tally[check.Valid], s.tally[check.Unknown], s.tally[check.Violated], s.failed)
-	fmt.Fprintf(s.env.stdout, "%v of the cluster's time took %v, %d at once and with the judging: %.0f times as fast\n",
+	fmt.Fprintf(s.env.stdout, "%v of cluster time took %v, %d in parallel, including checks: %.0f times as fast\n",
 		s.length.Round(time.Second), took.Round(time.Millisecond), s.jobs, s.length.Seconds()/took.Seconds())
 }
 
@@ -197,7 +197,7 @@ func apart(ctx context.Context, n uint64, run task, told *bytes.Buffer) (check.V
 	case ctx.Err() != nil:
 		return "", ctx.Err()
 	}
-	return "", fmt.Errorf("the process of the run ended without a verdict: %w", errors.Join(ended, err))
+	return "", fmt.Errorf("the run's process exited without a verdict: %w", errors.Join(ended, err))
 }
 
 // self returns what to start for another process of this very program, even if

@@ -51,7 +51,7 @@ func TestInterruptedSoak(t *testing.T) {
 		t.Errorf("it ended with %v, want exit code %d", err, exitUnknown)
 	}
 	told := slices.IndexFunc(lines, func(l string) bool { return strings.HasPrefix(l, "interrupted") })
-	if told < 0 || told+1 == len(lines) || !strings.Contains(lines[told+1], " valid, 0 unknown, 0 violations, 0 that could not be carried out") {
+	if told < 0 || told+1 == len(lines) || !strings.Contains(lines[told+1], " valid, 0 unknown, 0 violations, 0 failed to run") {
 		t.Errorf("it said nothing of what it had:\n%s", strings.Join(lines, "\n"))
 	}
 	left, err := os.ReadDir(out)

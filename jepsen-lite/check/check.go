@@ -113,11 +113,11 @@ var All = []Checker{
 func (c *Checker) Check(h *history.History) Finding {
 	f := Finding{Checker: c.Name, Verdict: Valid}
 	if c.Timed && !h.Terms.Timed {
-		f.Verdict, f.Reason = Skipped, "faults beyond the margin: claim A is off"
+		f.Verdict, f.Reason = Skipped, "clock faults exceed the margin: claim A is off"
 		return f
 	}
 	if c.Whole && slices.ContainsFunc(h.Faults, func(s history.Span) bool { return s.Event.F == "restore" }) {
-		f.Verdict, f.Reason = Skipped, "the cluster was restored from a backup, which lacks what came after it"
+		f.Verdict, f.Reason = Skipped, "the cluster was restored from a backup, which loses later entries"
 		return f
 	}
 	start := time.Now()
@@ -127,9 +127,9 @@ func (c *Checker) Check(h *history.History) Finding {
 		return f
 	}
 	if h.Terms.Tell(c.Needs) {
-		f.unknown("the arena tells %s, but nothing to judge happened", c.Needs)
+		f.unknown("the arena records %s, but the history has nothing to check", c.Needs)
 	} else {
-		f.Verdict, f.Reason = Skipped, "the arena does not tell "+c.Needs
+		f.Verdict, f.Reason = Skipped, "the arena does not record "+c.Needs
 	}
 	return f
 }

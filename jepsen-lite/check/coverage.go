@@ -34,7 +34,7 @@ type Covered struct {
 }
 
 func (c Covered) lack() string {
-	return fmt.Sprintf("coverage: the plan calls for at least %d %s, and there were %d", c.Wanted, c.Name, c.Seen)
+	return fmt.Sprintf("coverage: the plan requires at least %d %s, and there were %d", c.Wanted, c.Name, c.Seen)
 }
 
 // Rows are the names in the order of the table.

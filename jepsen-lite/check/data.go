@@ -25,8 +25,8 @@ import (
 // and a value that nobody reads again is not checked.
 var Data = Checker{
 	Name:  "data",
-	Sees:  "an acknowledged write that is lost, and a write that lands where it must not",
-	Blind: "leases and time, writes that nobody read afterwards, what was forgotten",
+	Sees:  "a lost acknowledged write, a write in the wrong copy, deleted data that is read again",
+	Blind: "leases and timing, writes that are never read, forgotten data",
 	Needs: history.TellsData,
 	check: checkData,
 }
@@ -95,13 +95,13 @@ func (f *Finding) phantoms(c *copies, look *history.Op) {
 		if w != nil && w.Outcome != history.Fail && w.Call <= look.Return && w.Invoke.Epoch <= look.Invoke.Epoch {
 			continue
 		}
-		what := "which nobody had written"
+		what := "which was never written"
 		var wrote *history.Event
 		if w != nil {
 			what = fmt.Sprintf("which %s wrote from %s on", by(w), at(w.Call))
 			wrote = w.Invoke
 			if w.Outcome == history.Fail {
-				what, wrote = "whose write was refused for good at "+at(w.Return), w.Complete
+				what, wrote = "whose write was definitely refused at "+at(w.Return), w.Complete
 			}
 		}
 		f.violate(Violation{
@@ -182,7 +182,7 @@ func (f *Finding) sealFell(c *copies) {
 func by(op *history.Op) string {
 	who, epoch := op.Invoke.Owner, op.Invoke.Epoch
 	if who == "" {
-		who = "somebody, through " + op.Invoke.Node + ","
+		who = "an unknown owner, through " + op.Invoke.Node + ","
 		if op.Complete != nil {
 			who, epoch = cmp.Or(op.Complete.Owner, who), op.Complete.Epoch
 		}
@@ -390,8 +390,8 @@ func (c *copies) mayForget(t time.Duration) uint64 {
 // epoch that fell and that nobody asked for before it rose again.
 var Forgets = Checker{
 	Name:  "forgets",
-	Sees:  "forgotten data that is read back, a forgotten epoch that falls or comes from nowhere",
-	Blind: "everything that is not about forgetting",
+	Sees:  "forgotten data that is read back, a forgotten epoch that decreases or was not requested",
+	Blind: "anything unrelated to forgetting",
 	Needs: history.TellsOps,
 	Whole: true,
 	check: checkForgets,
@@ -449,7 +449,7 @@ func (f *Finding) unasked(c *copies, look *history.Op) {
 		if w.Outcome == history.OK && w.Invoke.Epoch > asked && w.Invoke.Epoch <= claimed && w.Return < look.Call {
 			f.violate(Violation{
 				Rule: "F3", Claim: ClaimB, Key: c.key,
-				Sentence: fmt.Sprintf("%s took epoch %d of %s for forgotten at %s, with write %d of epoch %d in it, but nobody had asked to forget it",
+				Sentence: fmt.Sprintf("%s treated epoch %d of %s as forgotten at %s, including write %d of epoch %d, but no forget was requested",
 					look.Invoke.Owner, claimed, c.key, at(look.Call), w.Invoke.Value, w.Invoke.Epoch),
 			}, look.Invoke, w.Complete)
 			return
@@ -471,7 +471,7 @@ func (f *Finding) falling(key string, ops []*history.Op) {
 		if highest != nil && op.Complete.Forgotten < highest.Complete.Forgotten {
 			f.violate(Violation{
 				Rule: "F2", Claim: ClaimB, Key: key, From: highest.Return, To: op.Return,
-				Sentence: fmt.Sprintf("the forgotten epoch of %s fell from %d, told at %s, to %d, told at %s",
+				Sentence: fmt.Sprintf("the forgotten epoch of %s fell from %d, reported at %s, to %d, reported at %s",
 					key, highest.Complete.Forgotten, at(highest.Return), op.Complete.Forgotten, at(op.Return)),
 			}, op.Complete, highest.Complete)
 		}

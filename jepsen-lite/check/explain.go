@@ -33,9 +33,9 @@ type Explanation struct {
 
 var claims = map[Claim]string{
 	ClaimA: "claim A, timed exclusivity: one owner at a time while clocks keep their rates within the margin",
-	ClaimB: "claim B, data: no acknowledged write is lost, nothing of a dead epoch is read back, whatever is frozen",
-	ClaimS: "the store: one log, linearizable answers, equal replicas, true watches",
-	ClaimL: "liveness: leases last, keys become available again, nothing is left behind",
+	ClaimB: "claim B, data: no acknowledged write is lost, nothing of a dead epoch is read back, despite pauses of any length",
+	ClaimS: "the store: one log, linearizable responses, identical nodes, accurate watches",
+	ClaimL: "liveness: leases last, keys become available again, nothing leaks",
 }
 
 // Explain gathers what a history tells around a violation.

@@ -68,7 +68,7 @@ func reigns(h *history.History, key string, from, to time.Duration) []string {
 		if owner == "" {
 			owner = "somebody"
 		}
-		out = append(out, fmt.Sprintf("%s epoch %d of %s: asked from %s on, last answer by %s, %d answers", r.Key, r.Epoch, owner, at(r.From), at(r.To), r.Answers))
+		out = append(out, fmt.Sprintf("%s epoch %d of %s: first request at %s, last response at %s, %d responses", r.Key, r.Epoch, owner, at(r.From), at(r.To), r.Answers))
 	}
 	return out
 }

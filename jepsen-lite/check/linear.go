@@ -20,8 +20,8 @@ import (
 // gets out of hand it says unknown.
 var Linear = Checker{
 	Name:  "linear",
-	Sees:  "answers that no order of the operations explains: a double grant, a stale read, an epoch that did not rise, an early expiry",
-	Blind: "holders, fences and data; searches that get out of hand are unknown",
+	Sees:  "responses that are not linearizable: a double grant, a stale read, an epoch that did not rise, an early expiry",
+	Blind: "holders, fences and data; a search that exceeds its budget is unknown",
 	Needs: history.TellsOps,
 	Whole: true,
 	check: checkLinear,
@@ -37,7 +37,7 @@ func checkLinear(h *history.History, f *Finding) {
 		s := newSearch(append(steps(ops[key], rate, u), u.ghosts(key, rate)...))
 		f.Looked += len(s.must)
 		if s.run(); s.gaveUp {
-			f.unknown("the search for an order of %s took more than %d places", key, s.budget())
+			f.unknown("the search for an order of %s exceeded %d states", key, s.budget())
 		} else if !s.found {
 			f.violateOrder(key, s)
 		}
@@ -86,7 +86,7 @@ func (f *Finding) violateOrder(key string, s *search) {
 	}
 	f.violate(Violation{
 		Rule: "linearizable", Claim: ClaimS, Key: key, From: stuck.call, To: stuck.ret,
-		Sentence: fmt.Sprintf("no order explains %s: after the longest order that works (up to %d of %d answers) %s is %s",
+		Sentence: fmt.Sprintf("no order explains %s: after the longest valid order (%d of %d responses) %s is %s",
 			stuck, far.due, len(s.must), key, far.record),
 	}, proof...)
 }
@@ -106,11 +106,11 @@ func (s *step) String() string {
 	what += fmt.Sprintf(" sent at %s", at(s.call))
 	switch {
 	case s.answer == nil:
-		return what + ", never answered"
+		return what + ", no response"
 	case !s.ok:
 		return what + fmt.Sprintf(", refused at %s as %s (%s at epoch %d, held %v)", at(s.ret), s.answer.Err, s.answer.Holder, s.answer.Epoch, s.answer.Held)
 	case s.ask.F == history.Get:
-		return what + fmt.Sprintf(", answered at %s: %s at epoch %d, held %v, forgotten %d", at(s.ret), s.answer.Owner, s.answer.Epoch, s.answer.Held, s.answer.Forgotten)
+		return what + fmt.Sprintf(", returned at %s: %s at epoch %d, held %v, forgotten %d", at(s.ret), s.answer.Owner, s.answer.Epoch, s.answer.Held, s.answer.Forgotten)
 	}
 	return what + fmt.Sprintf(", granted at %s: epoch %d, ttl %v, forgotten %d", at(s.ret), s.answer.Epoch, s.answer.TTL, s.answer.Forgotten)
 }

@@ -17,7 +17,7 @@ import (
 // unknown.
 var Available = Checker{
 	Name:  "available",
-	Sees:  "a key that nobody can get after everything was healed",
+	Sees:  "a key that cannot be acquired after all faults are healed",
 	Blind: "unavailability under faults, and whether the queue is fair",
 	Needs: history.TellsOps,
 	check: checkAvailable,
@@ -27,7 +27,7 @@ func checkAvailable(h *history.History, f *Finding) {
 	healed, phased := h.PhaseStart(history.PhaseLiveness)
 	bound := h.Terms.Available
 	if !phased || bound == 0 {
-		f.Verdict, f.Reason = Skipped, "the plan sets no bound"
+		f.Verdict, f.Reason = Skipped, "the plan sets no time limit"
 		return
 	}
 	bound += stalled(h, healed, h.Last())
@@ -38,7 +38,7 @@ func checkAvailable(h *history.History, f *Finding) {
 		switch {
 		case answer != nil && answer.Return <= healed+bound:
 		case answer == nil && h.Last() < healed+bound:
-			f.unknown("the run ended at %s, before the bound for %s at %s", at(h.Last()), key, at(healed+bound))
+			f.unknown("the run ended at %s, before the deadline for %s at %s", at(h.Last()), key, at(healed+bound))
 		default:
 			f.late(key, healed, bound, answer)
 		}
@@ -76,7 +76,7 @@ func (f *Finding) late(key string, healed, bound time.Duration, answer *history.
 	}
 	f.violate(Violation{
 		Rule: "L1", Claim: ClaimL, Key: key, From: healed, To: healed + bound,
-		Sentence: fmt.Sprintf("everything was healed at %s, and %s was to have an owner by %s: it had one %s", at(healed), key, at(healed+bound), when),
+		Sentence: fmt.Sprintf("all faults were healed at %s, so %s needed an owner by %s (granted: %s)", at(healed), key, at(healed+bound), when),
 	}, proof...)
 }
 
@@ -86,15 +86,15 @@ func (f *Finding) late(key string, healed, bound time.Duration, answer *history.
 // way, and no key that nobody asks for.
 var Overdue = Checker{
 	Name:  "overdue",
-	Sees:  "a dead holder's key that is held for longer than its TTL while nodes are restarted in turn",
-	Blind: "the same under any other fault of nodes or links",
+	Sees:  "a dead holder's key that outlives its TTL during a rolling restart",
+	Blind: "late expiry under other node or link faults",
 	Needs: history.TellsOps,
 	check: checkOverdue,
 }
 
 func checkOverdue(h *history.History, f *Finding) {
 	if h.Terms.Overdue == 0 {
-		f.Verdict, f.Reason = Skipped, "the plan sets no bound"
+		f.Verdict, f.Reason = Skipped, "the plan sets no time limit"
 		return
 	}
 	ops := h.ByKey()
@@ -157,7 +157,7 @@ func (f *Finding) overdue(h *history.History, op *history.Op, owner string, last
 	}
 	f.violate(Violation{
 		Rule: "L3", Claim: ClaimL, Key: op.Invoke.Key, From: last.by + last.ttl, To: op.Return,
-		Sentence: fmt.Sprintf("%s last asked for %s by %s, with a TTL of %v, and who asked at %s was told that it holds the key still: it was to be free by %s",
+		Sentence: fmt.Sprintf("%s last asked for %s by %s, with a TTL of %v, but a request at %s found the key still held; it should have been free by %s",
 			owner, op.Invoke.Key, at(last.by), last.ttl, at(op.Call), at(free)),
 		Amount: fmt.Sprintf("%v late", op.Call-free),
 	}, op.Complete, last.op.Invoke)
@@ -171,8 +171,8 @@ func (f *Finding) overdue(h *history.History, op *history.Op, owner string, last
 // request can have ended.
 var Causeless = Checker{
 	Name:  "causeless",
-	Sees:  "a lease that is taken over although nothing happened to it",
-	Blind: "losses while any fault stands",
+	Sees:  "a lease that is lost or taken over without a cause",
+	Blind: "losses during a fault",
 	Needs: history.TellsOps,
 	Whole: true,
 	check: checkCauseless,
@@ -247,7 +247,7 @@ func (f *Finding) takenForNothing(h *history.History, t *Tenure, taker *history.
 	}
 	f.violate(Violation{
 		Rule: "L2", Claim: ClaimL, Key: t.Key, From: last.T, To: taker.Return,
-		Sentence: fmt.Sprintf("%s kept %s at epoch %d until %s took it at epoch %d by %s, though no fault stood from %s on",
+		Sentence: fmt.Sprintf("%s kept %s at epoch %d until %s took it at epoch %d by %s, though no fault was active after %s",
 			t.Owner, t.Key, t.Epoch, taker.Invoke.Owner, taker.Complete.Epoch, at(taker.Return), at(max(0, sent-2*h.Terms.TTL))),
 	}, taker.Complete, last)
 }
@@ -271,8 +271,8 @@ func harms(kind string) bool {
 // for.
 var Conduct = Checker{
 	Name:  "conduct",
-	Sees:  "a node that stops without a cause, starts from damaged data, goes on after its disk has failed, or does not come back",
-	Blind: "everything that a node does in order",
+	Sees:  "a node that stops without a cause or runs on damaged, failed or stale storage; a majority without a leader",
+	Blind: "behaviour that the arena does not probe",
 	Needs: history.TellsSums,
 	check: checkConduct,
 }
@@ -300,7 +300,7 @@ func checkConduct(h *history.History, f *Finding) {
 var Leaks = Checker{
 	Name:  "leaks",
 	Sees:  "goroutines, waiters, files and connections that are left at the end",
-	Blind: "what leaks during the run and goes at its end, and what the arena does not count",
+	Blind: "leaks that shutdown frees, and resources that the arena does not count",
 	Needs: history.TellsLeaks,
 	check: checkLeaks,
 }

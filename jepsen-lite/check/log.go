@@ -170,8 +170,8 @@ func (w *row) acquire(e *history.Event, r *replayed) bool {
 // that holders do.
 var LogOrder = Checker{
 	Name:  "logorder",
-	Sees:  "an answer that the committed log does not explain, a cached answer, an early takeover",
-	Blind: "holders and data; a log that is itself wrong in the same way as the answers",
+	Sees:  "a response that the committed log does not explain, a cached response, an early takeover",
+	Blind: "holders and data; a log that is itself wrong in the same way as the responses",
 	Needs: history.TellsLog,
 	Whole: true,
 	check: checkLogOrder,
@@ -218,7 +218,7 @@ func (f *Finding) explain(r *replayed, known *frontier, key string, op *history.
 	}
 	f.violate(Violation{
 		Rule: "answer", Claim: ClaimS, Key: key, From: op.Call, To: op.Return,
-		Sentence: fmt.Sprintf("the committed log explains it nowhere from index %d on: %s", low, &s),
+		Sentence: fmt.Sprintf("no committed state from index %d on explains the response: %s", low, &s),
 	}, op.Complete, op.Invoke)
 }
 
@@ -382,7 +382,7 @@ func (f *Finding) appendedInTime(h *history.History) {
 			if op := ops[i]; op.Return < latest.Call {
 				f.violate(Violation{
 					Rule: "cached", Claim: ClaimS, Key: latest.Invoke.Key, From: latest.Call, To: latest.Return,
-					Sentence: fmt.Sprintf("the answer to the %s of %s by %s names index %d, which was appended before the request was sent at %s: an answer that names index %d had come at %s",
+					Sentence: fmt.Sprintf("the response to the %s of %s by %s names index %d, which was appended before the request was sent at %s: a response with index %d had arrived at %s",
 						latest.Invoke.F, latest.Invoke.Key, latest.Invoke.Owner, latest.Complete.Index, at(latest.Call), op.Complete.Index, at(op.Return)),
 				}, latest.Complete, latest.Invoke, op.Complete)
 			}
@@ -403,7 +403,7 @@ func (f *Finding) askedInTime(h *history.History, r *replayed) {
 		if e := stored[op.Complete.Index]; e != nil && e.Stored < op.Call {
 			f.violate(Violation{
 				Rule: "cached", Claim: ClaimS, Key: op.Invoke.Key, From: e.Stored, To: op.Return,
-				Sentence: fmt.Sprintf("the answer to the %s of %s by %s, which was sent at %s, names index %d, which a disk was storing at %s already",
+				Sentence: fmt.Sprintf("the response to the %s of %s by %s, which was sent at %s, names index %d, which a disk was storing at %s already",
 					op.Invoke.F, op.Invoke.Key, op.Invoke.Owner, at(op.Call), e.Index, at(e.Stored)),
 			}, op.Complete, op.Invoke, e)
 		}
@@ -436,7 +436,7 @@ func (f *Finding) wrongDenials(h *history.History, r *replayed) {
 		if list := tries[idOf(v.event)]; asked && (len(list) == 0 || list[0].Call > by) {
 			f.violate(Violation{
 				Rule: "unasked", Claim: ClaimS, Key: v.event.Key,
-				Sentence: fmt.Sprintf("the log has at index %d a %s of %s by %s, which took effect by %s, and nobody had asked for it by then",
+				Sentence: fmt.Sprintf("the log has at index %d a %s of %s by %s, which took effect by %s, before any client requested it",
 					v.event.Index, v.event.F, v.event.Key, v.event.Owner, at(by)),
 			}, v.event)
 			continue
@@ -455,7 +455,7 @@ func (f *Finding) wrongDenials(h *history.History, r *replayed) {
 		}
 		f.violate(Violation{
 			Rule: "denied", Claim: ClaimS, Key: v.event.Key, From: last.Call, To: last.Return,
-			Sentence: fmt.Sprintf("the %s of %s by %s (request %q, epoch %d) was answered at %s as %s, and no other try was sent by %s, when it had taken effect at index %d of the log",
+			Sentence: fmt.Sprintf("the %s of %s by %s (request %q, epoch %d) was refused at %s as %s, and no other attempt was sent by %s, when it had taken effect at index %d of the log",
 				v.event.F, v.event.Key, v.event.Owner, v.event.Req, last.Invoke.Epoch, at(last.Return), last.Complete.Err, at(by), v.event.Index),
 		}, last.Complete, v.event)
 	}
@@ -524,8 +524,8 @@ func (f *Finding) earlyTakeover(v *version, least time.Duration, answers []*hist
 // make alike.
 var Checksums = Checker{
 	Name:  "checksums",
-	Sees:  "replicas whose states, or committed entries, differ at the same index",
-	Blind: "an error that all replicas make alike, indexes that only one replica told",
+	Sees:  "nodes whose states or committed entries differ at the same index",
+	Blind: "an error common to all nodes, indexes that only one node reported",
 	Needs: history.TellsSums,
 	Whole: true,
 	check: checkChecksums,
@@ -547,7 +547,7 @@ func checkChecksums(h *history.History, f *Finding) {
 		if had.Sum != e.Sum {
 			f.violate(Violation{
 				Rule: "diverged", Claim: ClaimS,
-				Sentence: fmt.Sprintf("at index %d %s has %s (told at %s), and %s has %s (told at %s)",
+				Sentence: fmt.Sprintf("at index %d %s has %s (reported at %s), and %s has %s (reported at %s)",
 					e.Index, had.Node, had.Sum, at(had.T), e.Node, e.Sum, at(e.T)),
 			}, e, had)
 		}

@@ -146,7 +146,7 @@ func keysOf[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m))
 var Overlap = Checker{
 	Name:  "overlap",
 	Sees:  "two owners that hold one key at the same instant",
-	Blind: "the store's answers, epochs and data; a late fence that nobody ran into",
+	Blind: "responses, epochs and data; a late fence with no competing owner",
 	Needs: history.TellsGates,
 	Timed: true,
 	check: checkOverlap,
@@ -207,7 +207,7 @@ func (t *Tenure) describe(by time.Duration) string {
 var Epochs = Checker{
 	Name:  "epochs",
 	Sees:  "an epoch that is used twice, or does not rise from tenure to tenure",
-	Blind: "overlaps, data, the order of what was under way at the same time",
+	Blind: "overlaps, data, the order of concurrent operations",
 	Needs: history.TellsEpochs,
 	check: checkEpochs,
 }
@@ -353,9 +353,9 @@ func (f *Finding) gate(h *history.History, t *Tenure, gate *history.Event) {
 	hold := t.lastHold(gate.T)
 	switch {
 	case hold == nil:
-		f.violateGate(t, gate, "before it had taken any grant")
+		f.violateGate(t, gate, "before it had received a grant")
 	case t.Lost != nil && gate.T > t.Lost.Return+heard && !disturbed(h, gate.Client, t.Lost.Return, gate.T):
-		f.violateGate(t, gate, fmt.Sprintf("%v after the store had said that the tenure is over, at %s", gate.T-t.Lost.Return, at(t.Lost.Return)), t.Lost.Complete)
+		f.violateGate(t, gate, fmt.Sprintf("%v after the cluster reported the tenure lost, at %s", gate.T-t.Lost.Return, at(t.Lost.Return)), t.Lost.Complete)
 	case t.Stop != nil && gate.T > t.Stop.T:
 		f.violateGate(t, gate, fmt.Sprintf("%v after it stopped at %s", gate.T-t.Stop.T, at(t.Stop.T)), t.Stop)
 	default:

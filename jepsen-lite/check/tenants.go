@@ -16,8 +16,8 @@ import (
 // see what else moves in vain while faults go on.
 var Served = Checker{
 	Name:  "served",
-	Sees:  "a tenant that two replicas have open, or nobody serves in the end, one that doesn't stay where it is, or is released to nobody who waits",
-	Blind: "moves in vain under faults, and how long a tenant is away then",
+	Sees:  "a tenant that is open twice, is not served after healing, keeps moving or is handed to the wrong successor",
+	Blind: "needless moves and downtime during faults",
 	Needs: history.TellsTenants,
 	check: checkServed,
 }
@@ -141,12 +141,12 @@ func (f *Finding) servedAgain(h *history.History, key string, list []*opening, h
 		}
 	}
 	if h.Last() < healed+bound {
-		f.unknown("the run ended at %s, before the bound for %s at %s", at(h.Last()), key, at(healed+bound))
+		f.unknown("the run ended at %s, before the deadline for %s at %s", at(h.Last()), key, at(healed+bound))
 		return
 	}
 	f.violate(Violation{
 		Rule: "T3", Claim: ClaimL, Key: key, From: healed, To: healed + bound,
-		Sentence: fmt.Sprintf("everything was healed at %s, and nobody served %s by %s", at(healed), key, at(healed+bound)),
+		Sentence: fmt.Sprintf("all faults were healed at %s, but no replica served %s by %s", at(healed), key, at(healed+bound)),
 	}, last)
 }
 
@@ -161,7 +161,7 @@ func (f *Finding) atRest(key string, list []*opening, since time.Duration) {
 	if len(moved) > 1 {
 		f.violate(Violation{
 			Rule: "T4", Claim: ClaimL, Key: key, From: since, To: moved[len(moved)-1].T,
-			Sentence: fmt.Sprintf("nothing happened to the fleet since %s, and %s was opened %d times", at(since), key, len(moved)),
+			Sentence: fmt.Sprintf("the fleet should have been stable since %s, but %s was opened %d times", at(since), key, len(moved)),
 		}, moved...)
 	}
 }

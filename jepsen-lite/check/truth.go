@@ -20,8 +20,8 @@ import (
 // says, unless something delays messages or clocks are wrong.
 var Truth = Checker{
 	Name:  "truth",
-	Sees:  "a watch or a local lookup that tells what did not happen, out of order, or with holes, or falls silent",
-	Blind: "how late it is told; without a log, events that were left out",
+	Sees:  "false, reordered or missing watch events, and false local lookups",
+	Blind: "delivery delay; missing events if the log is not recorded",
 	Needs: history.TellsWatch,
 	Whole: true,
 	check: checkTruth,
@@ -41,7 +41,7 @@ func checkTruth(h *history.History, f *Finding) {
 		}
 		for _, e := range w.told {
 			if e.F == history.Granted {
-				f.ownerIsTrue(owners, e, e.Key, e.Owner, e.Epoch, fmt.Sprintf("watch %s told at %s", client, at(e.T)))
+				f.ownerIsTrue(owners, e, e.Key, e.Owner, e.Epoch, fmt.Sprintf("watch %s reported at %s", client, at(e.T)))
 			}
 		}
 	}
@@ -53,7 +53,7 @@ func checkTruth(h *history.History, f *Finding) {
 		f.Looked++
 		if op.Complete.Held {
 			f.ownerIsTrue(owners, op.Complete, op.Invoke.Key, op.Complete.Owner, op.Complete.Epoch,
-				fmt.Sprintf("the local lookup on %s at %s told", op.Invoke.Node, at(op.Return)))
+				fmt.Sprintf("the local lookup on %s at %s reported", op.Invoke.Node, at(op.Return)))
 		}
 		if len(r.commands) > 0 && op.Complete.Age >= 0 {
 			f.olderThanItSays(h, r, known, op)
@@ -81,7 +81,7 @@ func (f *Finding) olderThanItSays(h *history.History, r *replayed, known *fronti
 	}
 	f.violate(Violation{
 		Rule: "age", Claim: ClaimS, Key: op.Invoke.Key, From: then, To: op.Return,
-		Sentence: fmt.Sprintf("the local lookup on %s at %s told of %s epoch %d, held %v, and that this is %v old: by index %d, committed by %s, it was no more so",
+		Sentence: fmt.Sprintf("the local lookup on %s at %s returned %s epoch %d, held %v, age %v, which was already outdated at index %d, committed by %s",
 			op.Invoke.Node, at(op.Return), op.Invoke.Key, op.Complete.Epoch, op.Complete.Held, op.Complete.Age, low, at(then)),
 	}, op.Complete, op.Invoke)
 }
@@ -126,7 +126,7 @@ func (f *Finding) ownerIsTrue(owners map[string]map[uint64]string, e *history.Ev
 	if _, open := owners[key][0]; !known && open || known && granted == owner {
 		return
 	}
-	truth := "nobody was granted it"
+	truth := "that epoch was never granted"
 	if known {
 		truth = "it was granted to " + granted
 	}
@@ -177,7 +177,7 @@ func (f *Finding) inOrder(w *watch) {
 		if last != nil && e.Index < last.Index {
 			f.violate(Violation{
 				Rule: "order", Claim: ClaimS, Key: e.Key,
-				Sentence: fmt.Sprintf("watch %s told index %d at %s after index %d at %s", w.client, e.Index, at(e.T), last.Index, at(last.T)),
+				Sentence: fmt.Sprintf("watch %s reported index %d at %s after index %d at %s", w.client, e.Index, at(e.T), last.Index, at(last.T)),
 			}, e, last)
 		}
 		last = e
@@ -188,7 +188,7 @@ func (f *Finding) inOrder(w *watch) {
 		if before != nil && (e.Epoch < before.Epoch || e.F == history.Granted && e.Epoch == before.Epoch) {
 			f.violate(Violation{
 				Rule: "order", Claim: ClaimS, Key: e.Key,
-				Sentence: fmt.Sprintf("watch %s told epoch %d of %s %s at %s, after epoch %d %s at %s",
+				Sentence: fmt.Sprintf("watch %s reported epoch %d of %s %s at %s, after epoch %d %s at %s",
 					w.client, e.Epoch, e.Key, e.F, at(e.T), before.Epoch, before.F, at(before.T)),
 			}, e, before)
 		}
@@ -255,7 +255,7 @@ func (f *Finding) complete(w *watch, all []happening) {
 		}
 		f.violate(Violation{
 			Rule: "complete", Claim: ClaimS, Key: e.Key,
-			Sentence: fmt.Sprintf("watch %s told at %s: %v, where the log has next: %s", w.client, at(e.T), got, want),
+			Sentence: fmt.Sprintf("watch %s reported at %s: %v, where the log has next: %s", w.client, at(e.T), got, want),
 		}, e)
 		return // what follows is shifted
 	}
@@ -267,7 +267,7 @@ func (f *Finding) complete(w *watch, all []happening) {
 	}
 	f.violate(Violation{
 		Rule: "silent", Claim: ClaimS, Key: all[next].key,
-		Sentence: fmt.Sprintf("watch %s stood until %s, when all up to index %d had been applied, and has never told: %v",
+		Sentence: fmt.Sprintf("watch %s was open until %s, when index %d had been applied, but never reported: %v",
 			w.client, at(w.stood.T), w.stood.Index, all[next]),
 	}, w.stood)
 }

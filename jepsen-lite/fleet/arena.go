@@ -229,7 +229,7 @@ func (a *Arena) exploreReads(ctx context.Context) error {
 	case !errors.Is(err, errors.ErrUnsupported):
 		return err
 	case !a.epochs:
-		return errors.New("the fleet tells neither the epochs of its acknowledgements nor what it has: there is nothing to judge")
+		return errors.New("nothing to check: the adapter must return Ack.Epoch from Write or support Read")
 	}
 	return nil
 }
@@ -246,7 +246,7 @@ func (a *Arena) can(ctx context.Context, kind string) (why string, err error) {
 	case len(a.replicas) == 1:
 		return "a single replica has no links", nil
 	case a.relays.Made() == 0:
-		return "no replica has dialed an address of Peer.Dial, where faults would strike", nil
+		return "no replica has dialed an address of Peer.Dial, where network faults are injected", nil
 	}
 	return "", nil
 }
@@ -254,7 +254,7 @@ func (a *Arena) can(ctx context.Context, kind string) (why string, err error) {
 func (a *Arena) try(ctx context.Context, kind string, strike, heal func(context.Context, string) error, probe func() error) (why string, err error) {
 	last := a.replicas[len(a.replicas)-1].Name
 	if err := strike(ctx, last); errors.Is(err, errors.ErrUnsupported) {
-		return fmt.Sprintf("the adapter says that it can't: %v", err), nil
+		return fmt.Sprintf("the adapter does not support it: %v", err), nil
 	} else if err != nil {
 		return "", err
 	}
@@ -274,7 +274,7 @@ func shows(ctx context.Context, s *target, name string, want nemesis.State) erro
 			return err
 		}
 		if !nemesis.Sleep(ctx, retryWait) {
-			return fmt.Errorf("%s is %v where it must be %v", name, got, want)
+			return fmt.Errorf("%s is %v, expected %v", name, got, want)
 		}
 	}
 }
@@ -323,7 +323,7 @@ func (a *Arena) suits(p *plan.Plan) error {
 	}
 	for _, kind := range p.Kinds {
 		if !slices.Contains(a.kinds, kind) {
-			return invalid("kinds", kind, "of those that the fleet can take, %q", a.kinds)
+			return invalid("kinds", kind, "one that the adapter supports, %q", a.kinds)
 		}
 	}
 	return nil
@@ -339,7 +339,7 @@ func (a *Arena) phases(ctx context.Context, p *plan.Plan) error {
 	a.rec.write(history.Event{Kind: history.Phase, F: history.PhaseSafety})
 	n := nemesis.Nemesis{Plan: p, Arena: newTarget(a), Links: a.relays}
 	if err := n.Strike(ctx); err != nil {
-		return fmt.Errorf("a fault could not be carried out: %w", err)
+		return fmt.Errorf("inject a fault: %w", err)
 	}
 	a.rec.write(history.Event{Kind: history.Phase, F: history.PhaseLiveness})
 	a.recovered(ctx, time.Duration(p.Available))

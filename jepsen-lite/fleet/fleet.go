@@ -111,7 +111,7 @@ func (p *Processes) Start(_ context.Context, r Replica) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.running[r.Name] != nil {
-		return fmt.Errorf("%s was started before, and not killed", r.Name)
+		return fmt.Errorf("%s is already running", r.Name)
 	}
 	cmd := p.Command(r)
 	if cmd.Stdout == nil && cmd.Stderr == nil {
@@ -178,7 +178,7 @@ func alone(r Replica, c *child.Child) error {
 	if err == nil {
 		err = errors.New("exit status 0")
 	}
-	return fmt.Errorf("%s had ended by itself: %w, see %s", r.Name, err, r.Log)
+	return fmt.Errorf("%s exited unexpectedly: %w, see %s", r.Name, err, r.Log)
 }
 
 // The folders of a fleet, in that of its run.
@@ -199,7 +199,7 @@ func makeReplicas(c Config, addrs []string, relays *relay.Net) ([]Replica, error
 		}
 		for _, dir := range []string{r.Dir, r.Shared, filepath.Dir(r.Log)} {
 			if err := os.MkdirAll(dir, 0o755); err != nil {
-				return nil, fmt.Errorf("make a folder of %s: %w", name, err)
+				return nil, fmt.Errorf("create a directory for %s: %w", name, err)
 			}
 		}
 		relays.Place(name, r.Listen...)

@@ -54,7 +54,7 @@ func TestProcesses(t *testing.T) {
 	}
 	for begun := time.Now(); ; time.Sleep(time.Millisecond) {
 		err := p.Resume(t.Context(), r)
-		if err != nil && strings.Contains(err.Error(), "ended by itself: exit status 3") {
+		if err != nil && strings.Contains(err.Error(), "exited unexpectedly: exit status 3") {
 			break
 		}
 		if time.Since(begun) > 10*time.Second {

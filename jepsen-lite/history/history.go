@@ -146,14 +146,14 @@ func (h *History) pairFaults() error {
 		switch e.Kind {
 		case Fault:
 			if _, again := open[e.ID]; again {
-				return &LineError{e.Line, fmt.Errorf("fault %d was taken before", e.ID)}
+				return &LineError{e.Line, fmt.Errorf("fault %d was already injected", e.ID)}
 			}
 			open[e.ID] = len(h.Faults)
 			h.Faults = append(h.Faults, Span{e, e.T, Never})
 		case Heal:
 			at, taken := open[e.ID]
 			if !taken || h.Faults[at].To != Never {
-				return &LineError{e.Line, fmt.Errorf("heal of fault %d, which does not stand", e.ID)}
+				return &LineError{e.Line, fmt.Errorf("heal of fault %d, which is not active", e.ID)}
 			}
 			h.Faults[at].To = e.T
 		}

@@ -104,7 +104,7 @@ func TestFlawsNameTheirLine(t *testing.T) {
 		{"completed as another", head + inv + `{"t":6,"kind":"ok","id":1,"f":"owner"}` + "\n", 3, "as get"},
 		{"grant without epoch", head + `{"t":5,"kind":"invoke","f":"acquire","id":1,"key":"k","owner":"a","req":"x","ttl":9}` + "\n" +
 			`{"t":6,"kind":"ok","id":1}` + "\n", 3, "epoch is missing"},
-		{"healed but never taken", head + `{"t":6,"kind":"heal","id":1}` + "\n", 2, "does not stand"},
+		{"healed but never taken", head + `{"t":6,"kind":"heal","id":1}` + "\n", 2, "is not active"},
 		{"bad terms", `{"t":0,"kind":"run","terms":{"seed":1,"arena":"virtual","timed":true,"tells":["all"]}}` + "\n", 1, `"all"`},
 		{"falling set", head + `{"t":6,"kind":"note","values":"3,1"}` + "\n", 2, "does not follow"},
 	} {

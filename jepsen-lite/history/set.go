@@ -162,7 +162,7 @@ func parseRange(text string) (Range, error) {
 func parseValue(text string) (uint64, error) {
 	v, err := strconv.ParseUint(text, 10, 64)
 	if err != nil || strconv.FormatUint(v, 10) != text {
-		return 0, fmt.Errorf("value %q is no number in decimal", text)
+		return 0, fmt.Errorf("value %q is not a decimal number", text)
 	}
 	return v, nil
 }

@@ -141,7 +141,7 @@ func parse(text string) (*Defect, error) {
 		}
 		field, value, ok := strings.Cut(line, ": ")
 		if !ok {
-			return nil, fmt.Errorf("line %d, %q, is no 'field: value'", n+1, line)
+			return nil, fmt.Errorf("line %d, %q, is not 'field: value'", n+1, line)
 		}
 		if err := d.set(field, strings.TrimSpace(value)); err != nil {
 			return nil, fmt.Errorf("line %d: %s: %w", n+1, field, err)
@@ -231,7 +231,7 @@ func section(lines []string, what string) (folder, text string, rest []string, e
 	head := strings.TrimSpace(lines[0])
 	folder, ok := strings.CutSuffix(strings.TrimPrefix(head, "-- "), ": "+what+" --")
 	if !ok {
-		return "", "", nil, fmt.Errorf("%q stands where '-- PACKAGE: %s --' must", head, what)
+		return "", "", nil, fmt.Errorf("found %q, expected '-- PACKAGE: %s --'", head, what)
 	}
 	lines = lines[1:]
 	end := slices.IndexFunc(lines, func(line string) bool { return strings.HasPrefix(line, "-- ") })
@@ -290,7 +290,7 @@ func (d *Defect) In(arena string) (*Defect, error) {
 		return d, nil
 	}
 	if d.Stories != "" {
-		return nil, fmt.Errorf("%s is exposed by the stories of %s only", d.Name, d.Stories)
+		return nil, fmt.Errorf("%s is detected only by the tests of %s", d.Name, d.Stories)
 	}
 	if d.Virtual != "" && arena != plan.Virtual {
 		return nil, fmt.Errorf("%s shows in the virtual arena only: %s", d.Name, d.Virtual)
@@ -311,7 +311,7 @@ func (d *Defect) In(arena string) (*Defect, error) {
 		}
 	}
 	if len(lacks) > 0 {
-		return nil, fmt.Errorf("%s needs %s, which the arena %q has not", d.Name, strings.Join(lacks, ", "), arena)
+		return nil, fmt.Errorf("%s needs %s, which the arena %q does not support", d.Name, strings.Join(lacks, ", "), arena)
 	}
 	if err := there.Plan(1).Validate(); err != nil {
 		return nil, fmt.Errorf("%s can't be tried in the arena %q: %w", d.Name, arena, err)

@@ -93,7 +93,7 @@ func TestDefectThatNoLongerFits(t *testing.T) {
 	}
 	for _, c := range []struct{ name, folder, find, want string }{
 		{"gone", "holder", "no such text", "has 0 times"},
-		{"twice", "holder", "return", "times what must be there once"},
+		{"twice", "holder", "return", "times, expected once"},
 		{"no package", "nowhere", "x", "has 0 times"},
 	} {
 		_, err := source.Plant(&Defect{Name: "old", Changes: []Change{{Package: c.folder, Find: c.find}}})

@@ -64,7 +64,7 @@ func (r *Runner) Try(ctx context.Context, d *Defect) (*Row, error) {
 		r.clean = clean
 	}
 	if _, err := os.Stat(dir); err == nil {
-		return nil, fmt.Errorf("%s holds the runs of before: name another folder", dir)
+		return nil, fmt.Errorf("%s already contains runs: choose another directory", dir)
 	}
 	row := &Row{Defect: d}
 	binary, err := r.Source.Build(ctx, d, dir)
@@ -76,7 +76,7 @@ func (r *Runner) Try(ctx context.Context, d *Defect) (*Row, error) {
 		return row, ctx.Err()
 	}
 	if err := row.withoutDefect(ctx, r.clean, dir); err != nil {
-		return nil, fmt.Errorf("without defect %s: %w", d.Name, err)
+		return nil, fmt.Errorf("without mutant %s: %w", d.Name, err)
 	}
 	return row, nil
 }
@@ -126,7 +126,7 @@ func (r *Row) withDefect(ctx context.Context, binary, dir string) error {
 // withoutDefect runs what withDefect has run. A verdict that is not valid stays.
 func (r *Row) withoutDefect(ctx context.Context, binary, dir string) error {
 	if r.Runs == 0 {
-		r.Clean = Seen{Verdict: check.Unknown, Text: "no run with the defect came to its end in time"}
+		r.Clean = Seen{Verdict: check.Unknown, Text: "no run of the mutant finished in time"}
 		return nil
 	}
 	r.Clean.Verdict = check.Valid
@@ -178,7 +178,7 @@ func (s *Source) tellStories(ctx context.Context, binary string, d *Defect) (See
 	case errors.As(err, &exit) && strings.Contains(string(said), "--- FAIL: "+test):
 		return Seen{Verdict: check.Violated, Checkers: []string{Stories}, Text: string(said)}, nil
 	}
-	return Seen{}, fmt.Errorf("run the stories of %s: %w\n%s", d.Stories, err, said)
+	return Seen{}, fmt.Errorf("run the tests of %s: %w\n%s", d.Stories, err, said)
 }
 
 // carryOut runs a defect's plan with a binary. An error is for what says
@@ -268,12 +268,12 @@ func (r *Row) notes() []string {
 	expected := slices.ContainsFunc(r.Seen.Checkers, func(c string) bool { return slices.Contains(r.Defect.Expects, c) })
 	switch {
 	case r.Caught() && !expected:
-		notes = append(notes, fmt.Sprintf("was caught, but by none of %q, which should", r.Defect.Expects))
+		notes = append(notes, fmt.Sprintf("was caught, but not by the expected checkers %q", r.Defect.Expects))
 	case !r.Caught():
 		notes = append(notes, fmt.Sprintf("survived, and should have been caught by one of %q", r.Defect.Expects))
 	}
 	if r.Clean.Verdict != check.Valid {
-		notes = append(notes, fmt.Sprintf("the product without it is %s under the same plans: %s", r.Clean.Verdict, r.Clean.Text))
+		notes = append(notes, fmt.Sprintf("the unmodified code is %s under the same plans: %s", r.Clean.Verdict, r.Clean.Text))
 	}
 	return notes
 }

@@ -30,7 +30,7 @@ func FindSource(dir string) (*Source, error) {
 			return &Source{root: at}, nil
 		}
 		if filepath.Dir(at) == at {
-			return nil, fmt.Errorf("no go.mod of module %s at or above %s: defects are planted in the source, so run this inside a checkout of it", Module, dir)
+			return nil, fmt.Errorf("no go.mod of module %s at or above %s: mutants patch the source, so run this inside a checkout", Module, dir)
 		}
 	}
 }
@@ -67,7 +67,7 @@ func (s *Source) Plant(d *Defect) (map[string]string, error) {
 			}
 		}
 		if found != 1 {
-			return nil, fmt.Errorf("defect %s no longer fits: package %s has %d times what must be there once:\n%s", d.Name, c.Package, found, c.Find)
+			return nil, fmt.Errorf("mutant %s no longer applies: package %s contains this text %d times, expected once:\n%s", d.Name, c.Package, found, c.Find)
 		}
 	}
 	return changed, nil

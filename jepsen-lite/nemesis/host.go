@@ -206,7 +206,7 @@ func (h *host) await(ctx context.Context, want State) error {
 		case s == want || want == Running && s == Stopped && h.trapped.Load() > 0 || ctx.Err() != nil:
 			return nil
 		case time.Since(begun) > settling:
-			return fmt.Errorf("it is %v where it must be %v", s, want)
+			return fmt.Errorf("it is %v, expected %v", s, want)
 		}
 		Sleep(ctx, time.Millisecond)
 	}

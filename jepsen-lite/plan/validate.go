@@ -178,7 +178,7 @@ func (p *Plan) validateFault(which string, i int, can func(kind) bool, kinds []s
 	case f.At < 0 || f.Ends() > time.Duration(p.Safety):
 		return invalid(field("at"), f.At, "so that the fault is healed within %v", p.Safety)
 	case k.instant && f.For != 0:
-		return invalid(field("for"), f.For, "0s, a %s is over as soon as it is taken", k.name)
+		return invalid(field("for"), f.For, "0s, a %s is instantaneous", k.name)
 	case time.Duration(f.For) < k.shortest:
 		return invalid(field("for"), f.For, "at least %v for a %s", k.shortest, k.name)
 	case len(f.Targets) == 0:
@@ -189,7 +189,7 @@ func (p *Plan) validateFault(which string, i int, can func(kind) bool, kinds []s
 	}
 	for _, target := range f.Targets {
 		if !p.isTarget(k, target) {
-			return invalid(field("targets"), target, "what a %s can strike: %s", k.name, k.strikes())
+			return invalid(field("targets"), target, "a target of %s: %s", k.name, k.strikes())
 		}
 	}
 	return nil
@@ -204,17 +204,17 @@ func (f *Fault) validateSays(k kind, field func(string) string) error {
 	case f.Rate != nil && !(*f.Rate >= 0 && *f.Rate <= MaxRate):
 		return invalid(field("rate"), *f.Rate, "from 0 to %d", MaxRate)
 	case f.Delay < 0 || f.Delay > 0 && !k.says.has(saysDelay):
-		return invalid(field("delay"), f.Delay, "at least 0s, and 0s but for %s", whoSay(saysDelay))
+		return invalid(field("delay"), f.Delay, "at least 0s, and 0s except for %s", whoSay(saysDelay))
 	case f.Jitter < 0 || f.Jitter > 0 && !k.says.has(saysJitter):
-		return invalid(field("jitter"), f.Jitter, "at least 0s, and 0s but for %s", whoSay(saysJitter))
+		return invalid(field("jitter"), f.Jitter, "at least 0s, and 0s except for %s", whoSay(saysJitter))
 	case k.says.has(saysDelay) && k.instant && f.Delay == 0:
 		return invalid(field("delay"), f.Delay, "more than 0s for a %s", k.name)
 	case f.Counted && !k.says.has(saysCounted):
-		return invalid(field("counted"), f.Counted, "false but for %s", whoSay(saysCounted))
+		return invalid(field("counted"), f.Counted, "false except for %s", whoSay(saysCounted))
 	case k.says.has(saysBytes) && f.Bytes < MinBytes || !k.says.has(saysBytes) && f.Bytes != 0:
 		return invalid(field("bytes"), f.Bytes, "at least %d for %s, and 0 for anything else", MinBytes, whoSay(saysBytes))
 	case k.points == nil && f.Point != "":
-		return invalid(field("point"), f.Point, "empty, a %s strikes at once", k.name)
+		return invalid(field("point"), f.Point, "empty, a %s does not wait for a point", k.name)
 	case k.points != nil && !slices.Contains(k.points, f.Point):
 		return invalid(field("point"), f.Point, "one of %q", k.points)
 	}

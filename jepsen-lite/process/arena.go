@@ -288,13 +288,13 @@ func (r *remains) add(m *member, l *left) {
 	}
 	if l == nil {
 		r.processes++
-		r.tell = append(r.tell, fmt.Sprintf("%s did not close in good order: %s", m.name, m.failed))
+		r.tell = append(r.tell, fmt.Sprintf("%s did not shut down cleanly: %s", m.name, m.failed))
 		return
 	}
 	r.goroutines += l.Goroutines
 	r.descriptors += l.Descriptors
 	if l.Goroutines+l.Descriptors > 0 {
-		r.tell = append(r.tell, fmt.Sprintf("%s had too many of them: %q, %s", m.name, l.Open, l.Stacks))
+		r.tell = append(r.tell, fmt.Sprintf("%s leaked: %q, %s", m.name, l.Open, l.Stacks))
 	}
 }
 

@@ -184,7 +184,7 @@ func (p *participant) node(ctx context.Context) error {
 	for {
 		select {
 		case <-n.Done():
-			return fmt.Errorf("the node stopped by itself: %w", n.Err())
+			return fmt.Errorf("the node stopped unexpectedly: %w", n.Err())
 		case o := <-p.orders:
 			if o.Transfer {
 				go p.transfer(ctx, n)

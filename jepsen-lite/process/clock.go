@@ -105,7 +105,7 @@ func (a *arena) setRate(ctx context.Context, name string, rate float64) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("its clock runs at %v times true time, and was to run at %v", runs, rate)
+	return fmt.Errorf("its clock runs at %v times real time, expected %v", runs, rate)
 }
 
 // setRate sets the rate once and returns what came of it, nil if the process

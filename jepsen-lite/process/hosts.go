@@ -45,7 +45,7 @@ func (a *arena) Start(ctx context.Context, name string) error {
 	case <-m.open:
 		return nil
 	case <-m.heard:
-		return fmt.Errorf("%s ended at its start, see its log", name)
+		return fmt.Errorf("%s exited during startup, see its log", name)
 	case <-ctx.Done():
 		return fmt.Errorf("start %s: %w", name, ctx.Err())
 	}
@@ -328,7 +328,7 @@ func (m *member) listen(words *os.File) {
 	dismissed, why := m.dismissed, m.failed
 	m.mu.Unlock()
 	if !dismissed {
-		m.arena.lost(m, fmt.Sprintf("ended by itself: %s (%v), see its log", why, ended))
+		m.arena.lost(m, fmt.Sprintf("exited unexpectedly: %s (%v), see its log", why, ended))
 	}
 }
 

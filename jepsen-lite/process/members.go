@@ -116,7 +116,7 @@ func (a *arena) awaitReady(ctx context.Context, nodes []string) error {
 			return nil
 		}
 		if bound := 2 * a.Plan.BootstrapTakes(); a.Now()-begun > bound { // the host may be busy
-			return fmt.Errorf("%s is no member of a cluster that works after %v, see its log", waits, bound)
+			return fmt.Errorf("%s is not ready after %v, see its log", waits, bound)
 		}
 	}
 	return context.Cause(ctx)

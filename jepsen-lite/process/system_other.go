@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-var errSystem = fmt.Errorf("the arena of real processes needs Linux: %w", errors.ErrUnsupported)
+var errSystem = fmt.Errorf("the process arena needs Linux: %w", errors.ErrUnsupported)
 
 func now() (time.Duration, error) { return 0, errSystem }
 

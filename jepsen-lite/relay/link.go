@@ -247,7 +247,7 @@ func (n *Net) reset(ctx context.Context, a, b string) error {
 		for _, c := range []*net.TCPConn{p.near, p.far} {
 			_ = c.SetReadDeadline(time.Now().Add(patience))
 			if _, err := c.Read(make([]byte, 1)); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
-				return fmt.Errorf("a connection between %s and %s was reset and stands", a, b)
+				return fmt.Errorf("a connection between %s and %s is still open after a reset", a, b)
 			}
 		}
 		return nil

@@ -155,7 +155,7 @@ func TestHTMLOfManyKeys(t *testing.T) {
 	if err := report.New(parsed, check.Judge(parsed)).HTML(&b); err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"16 of 80 keys are not drawn", "tenures are not drawn", "faults are not named"} {
+	for _, want := range []string{"16 of 80 keys are not drawn", "tenures are not drawn", "faults are not labelled"} {
 		if !strings.Contains(b.String(), want) {
 			t.Errorf("the page does not say %q", want)
 		}

@@ -136,7 +136,7 @@ func (tl *timeline) faults(h *history.History) int {
 		})
 	}
 	if cut := len(h.Faults) - len(tl.Faults); cut > 0 {
-		tl.Cut = append(tl.Cut, fmt.Sprintf("%d of %d faults are not named", cut, len(h.Faults)))
+		tl.Cut = append(tl.Cut, fmt.Sprintf("%d of %d faults are not labelled", cut, len(h.Faults)))
 	}
 	return max(1, len(rows))
 }
@@ -250,7 +250,7 @@ func (tl *timeline) ownership(h *history.History) map[string][]bar {
 	for key, reigns := range check.ReignsOf(h) {
 		for _, r := range reigns {
 			b := tl.owned(r.Owner, r.Epoch, r.From, r.To)
-			b.Title = fmt.Sprintf("%s answered for %s at epoch %d, asked from %v on and to %v: %d answers", r.Owner, r.Key, r.Epoch, r.From, r.To, r.Answers)
+			b.Title = fmt.Sprintf("%s served %s at epoch %d from %v to %v: %d responses", r.Owner, r.Key, r.Epoch, r.From, r.To, r.Answers)
 			bars[key] = append(bars[key], b)
 		}
 	}

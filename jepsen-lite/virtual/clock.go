@@ -209,7 +209,7 @@ func (a *arena) setClocks(f *plan.Fault, hosts []string) func() {
 // probeClock fails the run if a clock does not run as its faults say.
 func (a *arena) probeClock(host string, c *Clock) {
 	if got, want := c.Probe(readings); math.Abs(got-want) > 1e-6 {
-		a.fail("the clock of %s runs at %v times true time, and was to run at %v", host, got, want)
+		a.fail("the clock of %s runs at %v times real time, expected %v", host, got, want)
 	}
 }
 
@@ -222,7 +222,7 @@ func (a *arena) jumpClocks(f *plan.Fault, hosts []string) func() {
 		before := c.Now()
 		c.Jump(time.Duration(f.Delay))
 		if by := c.Now() - before; by < time.Duration(f.Delay) {
-			a.fail("the clock of %s went on by %v, and was to jump by %v", host, by, f.Delay)
+			a.fail("the clock of %s advanced by %v, expected a jump of %v", host, by, f.Delay)
 		}
 	}
 	return nil

@@ -112,7 +112,7 @@ func (s *server) mustStop() {
 	s.arena.left.Go(func() {
 		time.Sleep(stopsWithin)
 		if now, still := s.running(); now == n && still == run && n.Err() == nil {
-			s.arena.breach(s.name, "goes on, and one of its writes has failed %v ago", stopsWithin)
+			s.arena.breach(s.name, "is still running %v after a failed write", stopsWithin)
 		}
 	})
 }
@@ -135,7 +135,7 @@ const (
 	inEntry    part = "an entry of the log"
 	inStable   part = "a stable value"
 	inSnapshot part = "the newest snapshot"
-	isMissing  part = "an entry in the midst of the log, which is gone altogether"
+	isMissing  part = "an entry missing from the middle of the log"
 )
 
 // Flip flips a bit of what the disk has kept, while nobody has it open, and
@@ -294,9 +294,9 @@ func (a *arena) probeFlip(s *server, of part) {
 	err := s.start()
 	switch {
 	case err == nil && of != inSnapshot:
-		a.breach(s.name, "starts, and a bit is flipped in %s", of)
+		a.breach(s.name, "started despite a flipped bit in %s", of)
 	case err != nil && of != inSnapshot && !strings.Contains(err.Error(), diskName+" is damaged"):
-		a.breach(s.name, "does not name what is damaged, which is %s: %v", of, err)
+		a.breach(s.name, "did not identify the damage in %s: %v", of, err)
 	case err != nil:
 		a.note(err.Error())
 	default:

@@ -158,9 +158,9 @@ func (a *arena) restart(s *server) {
 	undisturbed := s.undisturbed(run)
 	switch {
 	case err != nil:
-		a.breach(s.name, "does not start again: %v", err)
+		a.breach(s.name, "failed to restart: %v", err)
 	case run > 0 && !a.answers(s.name) && undisturbed():
-		a.breach(s.name, "was started and does not answer")
+		a.breach(s.name, "does not respond after a restart")
 	}
 }
 

@@ -58,7 +58,7 @@ func (a *arena) watchLeaders() {
 			}
 			if err != nil && !errors.Is(err, node.ErrClosed) && !failed[n] && !s.mayStop(run) {
 				failed[n] = true
-				a.breach(s.name, "stopped by itself: %v", err)
+				a.breach(s.name, "stopped unexpectedly: %v", err)
 			}
 		}
 		if i%10 == 0 {

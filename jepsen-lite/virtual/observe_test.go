@@ -141,7 +141,7 @@ func TestBreach(t *testing.T) {
 	}
 	a := newArena(Run{Plan: plan.Draw(1, plan.Options{}), History: w})
 	a.Record(history.Event{Kind: history.Run, Terms: a.plan.Terms()})
-	a.breach("n1", "stopped by itself: %v", errors.New("no reason"))
+	a.breach("n1", "stopped unexpectedly: %v", errors.New("no reason"))
 	a.fail("node n1 does not answer")
 	if err := errors.Join(a.failed(), w.Close()); err != nil {
 		t.Errorf("the run failed: %v", err)

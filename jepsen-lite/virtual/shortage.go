@@ -30,7 +30,7 @@ func (a *arena) limitDescriptors(_ *plan.Fault, names []string) func() {
 			undisturbed := s.undisturbed(run)
 			a.probeLimit(name, host)
 			if !a.answersWithin(name, acceptsWithin) && undisturbed() {
-				a.breach(name, "takes no connection %v after it could open some again", acceptsWithin)
+				a.breach(name, "accepts no connection %v after its file descriptor limit was lifted", acceptsWithin)
 			}
 		}
 	})

@@ -42,7 +42,7 @@ func (a *arena) startTwins(f *plan.Fault, names []string) func() {
 		}
 		return func() {
 			if twin.Ready() == nil && member && undisturbed() {
-				a.breach(name, "runs, and a second process of its name serves beside it")
+				a.breach(name, "is running, but a second process with its ID also serves")
 			}
 			host.Die()
 			disk.Crash()
