@@ -24,6 +24,8 @@ const (
 	AcknowledgedData = "acknowledged_data" // writes acknowledged
 	Successions      = "successions"       // owners of a fleet's keys that followed another, as far as answers tell
 	ListedKeys       = "listed_keys"       // keys of a fleet that were listed after everything was healed
+	Sleeps           = "sleeps"            // on-demand tenants that were closed and released without a successor
+	Deletions        = "deletions"         // successful deletions of on-demand tenants
 )
 
 // A Covered is one row of the coverage table.
@@ -40,7 +42,7 @@ func (c Covered) lack() string {
 // Rows are the names in the order of the table.
 var Rows = []string{
 	Takeovers, HandedOver, UnknownOutcomes, SecondGates, NearFence, LeaderChanges, Snapshots, ForgetsDone, HolderPauses, AcknowledgedData,
-	Successions, ListedKeys,
+	Successions, ListedKeys, Sleeps, Deletions,
 }
 
 // Cover counts what happened, and what the plan called for.
@@ -74,6 +76,9 @@ func Cover(h *history.History) []Covered {
 		}
 	}
 	coverFleet(seen, h, ops)
+	if h.Terms.Tell(history.TellsDemand) {
+		coverDemand(seen, h)
+	}
 	table := make([]Covered, 0, len(Rows))
 	for _, name := range Rows {
 		table = append(table, Covered{name, seen[name], h.Terms.Coverage[name]})

@@ -19,7 +19,8 @@ import (
 // recovery did not find of older epochs does not turn up later in its copy.
 // W5: what was read once within an epoch stays. W6: a seal never falls: no
 // write finds one below its own epoch, which its tenure's recovery had sealed.
-// W7: nothing is read twice. A write without an acknowledgement may be there or
+// W7: nothing is read twice. W8: no later tenure reads the data of a deleted tenant.
+// A write without an acknowledgement may be there or
 // not, and one that was refused for good is not. Of a fleet that is looked at from
 // outside, all puts and lists are of one copy. It can't see who held the key when,
 // and a value that nobody reads again is not checked.
@@ -42,6 +43,7 @@ func checkData(h *history.History, f *Finding) {
 			f.lost(c, t, look)
 			f.phantoms(c, look)
 			f.twice(c, look)
+			f.readAfterDelete(c, look)
 			f.stale(c, t, look)
 			t.open = slices.DeleteFunc(t.open, func(before *history.Op) bool {
 				over := before.Return < look.Call
@@ -50,7 +52,7 @@ func checkData(h *history.History, f *Finding) {
 				}
 				return over
 			})
-			if t.seen != nil {
+			if t.seen != nil && !c.mayBeErased(look) {
 				f.gone(c, t.seen, look)
 			}
 			t.open = append(t.open, look)
@@ -211,6 +213,8 @@ type copies struct {
 	epochs  []uint64               // of tenures, in order
 	sent    []forgotten            // by the instants at which forgets were sent, but for those that surely had no effect
 	over    []forgotten            // by those at which they were answered
+	deletes []*history.Op          // requests to delete the tenant
+	deleted []forgotten            // like over, for deletions
 
 	told   history.Set // values of which it was told that they are lost, or there twice
 	judged *history.Op // the newest look of the highest epoch
@@ -306,6 +310,7 @@ func copiesByKey(h *history.History) map[string]*copies {
 		for _, t := range c.tenures {
 			slices.SortFunc(t.acked, func(a, b *history.Op) int { return cmp.Compare(a.Return, b.Return) })
 		}
+		c.finishDeletions()
 		c.sent, c.over = highest(c.sent), highest(c.over)
 		all[key] = c
 	}
@@ -338,6 +343,10 @@ func (c *copies) add(op *history.Op) {
 		if t := c.tenure(e.Epoch); e.F == history.Recover && t.base == nil {
 			t.base = op
 		}
+	case history.Delete:
+		c.deletes = append(c.deletes, op)
+	case history.Erase:
+		c.addErase(op)
 	case history.Forget, history.Release:
 		if op.Outcome == history.Fail || e.F == history.Release && (!e.Forget || e.Epoch == 0) {
 			return
@@ -363,12 +372,12 @@ func highest(all []forgotten) []forgotten {
 
 // forgottenBy returns the highest epoch whose forget was answered before the
 // instant, and its operation.
-func (c *copies) forgottenBy(t time.Duration) (uint64, *history.Op) {
-	i, _ := slices.BinarySearchFunc(c.over, t, func(f forgotten, t time.Duration) int { return cmp.Compare(f.at, t) })
+func forgottenBy(over []forgotten, t time.Duration) (uint64, *history.Op) {
+	i, _ := slices.BinarySearchFunc(over, t, func(f forgotten, t time.Duration) int { return cmp.Compare(f.at, t) })
 	if i == 0 {
 		return 0, nil
 	}
-	return c.over[i-1].epoch, c.over[i-1].by
+	return over[i-1].epoch, over[i-1].by
 }
 
 // mayForget returns the highest epoch whose forget was sent by the instant: what
@@ -411,13 +420,17 @@ func checkForgets(h *history.History, f *Finding) {
 	}
 	ops := h.ByKey()
 	for _, key := range keysOf(ops) {
+		if h.Terms.Tell(history.TellsDemand) {
+			// A read of a sleeping tenant's key returns the floor, which its next grant ignores.
+			ops[key] = slices.DeleteFunc(ops[key], func(op *history.Op) bool { return op.Invoke.F == history.Get })
+		}
 		f.falling(key, ops[key])
 	}
 }
 
 // readBack is F1.
 func (f *Finding) readBack(c *copies, look *history.Op) {
-	dead, forget := c.forgottenBy(look.Call)
+	dead, forget := forgottenBy(c.over, look.Call)
 	if forget == nil || look.Invoke.Epoch <= dead {
 		return // a tenure that is itself dead may look at its own copy
 	}

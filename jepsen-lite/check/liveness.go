@@ -261,7 +261,7 @@ func faultBetween(h *history.History, from, to time.Duration, of func(kind strin
 // harms reports whether a kind of fault is a reason for a lease to be lost: the
 // others a node has to bear.
 func harms(kind string) bool {
-	return !slices.Contains([]string{"log-stuck", "idle-clients", "greedy-clients", "descriptors", "twin", "copied-folder", "transfer", "moving-floor"}, kind)
+	return !slices.Contains([]string{"log-stuck", "idle-clients", "greedy-clients", "descriptors", "twin", "copied-folder", "transfer", "moving-floor", "unreachable"}, kind)
 }
 
 // Conduct is the checker of each node by itself: what an arena saw a node do
@@ -271,7 +271,7 @@ func harms(kind string) bool {
 // for.
 var Conduct = Checker{
 	Name:  "conduct",
-	Sees:  "a node that stops without a cause or runs on damaged, failed or stale storage; a majority without a leader",
+	Sees:  "a node that stops without a cause or runs on damaged, failed or stale storage; a majority without a leader; a request forwarded to an unrelated server",
 	Blind: "behaviour that the arena does not probe",
 	Needs: history.TellsSums,
 	check: checkConduct,

@@ -115,10 +115,11 @@ func (r record) applied(s *step) []record {
 		if s.ask.Forget && s.ask.Epoch != 0 {
 			r.forget()
 		}
+		oneOff := r.oneOff // a successor inherits it
 		r = r.released()
 		if s.ask.Next != "" {
 			next := *s.ask
-			next.Owner, next.Forget = next.Next, false
+			next.Owner, next.Forget = next.Next, oneOff
 			return r.grant(&step{ask: &next, call: s.call, ret: s.ret, rate: s.rate})
 		}
 	case history.Forget:

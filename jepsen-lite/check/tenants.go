@@ -2,6 +2,7 @@ package check
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"example.com/tenure/jepsen-lite/history"
@@ -12,11 +13,12 @@ import (
 // no request is under way any more when its tenant is closed. T3: within
 // a bound after the last heal every tenant is served again: a write to it is
 // acknowledged. T4: from then on the fleet is at rest: no tenant moves twice. T5: a tenant is
-// released to another replica for the acquire by which that one waits for it. It can't
-// see what else moves in vain while faults go on.
+// released to another replica for the acquire by which that one waits for it.
+// T6: an unreachable replica gives up its tenants in time. T4 does not apply to on-demand
+// tenants. It can't see what else moves in vain while faults go on.
 var Served = Checker{
 	Name:  "served",
-	Sees:  "a tenant that is open twice, is not served after healing, keeps moving or is handed to the wrong successor",
+	Sees:  "a tenant that is open twice, is not served after healing, keeps moving, stays on an unreachable replica or is handed to the wrong successor",
 	Blind: "needless moves and downtime during faults",
 	Needs: history.TellsTenants,
 	check: checkServed,
@@ -42,13 +44,16 @@ func checkServed(h *history.History, f *Finding) {
 		f.Looked += len(list)
 		for i, o := range list {
 			f.servedWhileClosing(o)
+			f.evicted(h, o)
 			if i > 0 && h.Terms.Timed {
 				f.openTwice(list[i-1], o)
 			}
 		}
 		if phased && h.Terms.Available > 0 {
 			f.servedAgain(h, key, list, healed, bound)
-			f.atRest(key, list, healed+bound)
+			if !h.Terms.Tell(history.TellsDemand) {
+				f.atRest(key, list, healed+bound)
+			}
 		}
 	}
 }
@@ -192,6 +197,29 @@ func (f *Finding) releasedInVain(key string, ops []*history.Op) {
 				Sentence: fmt.Sprintf("%s released %s at %s to the acquire %q of %s, which waited for it by %q",
 					release.Invoke.Owner, key, at(release.Call), release.Invoke.Req, next, waits.Invoke.Req),
 			}, release.Invoke, waits.Invoke)
+		}
+	}
+}
+
+// evicted is T6.
+func (f *Finding) evicted(h *history.History, o *opening) {
+	if h.Terms.Eviction == 0 {
+		return
+	}
+	for _, s := range h.Faults {
+		if s.Event.F != "unreachable" {
+			continue
+		}
+		deadline := s.From + h.Terms.Eviction + stalled(h, s.From, s.To)
+		i := slices.IndexFunc(o.Acks, func(ack *history.Event) bool {
+			return ack.T > deadline && ack.T < s.To && slices.Contains(s.Event.Targets, ack.Client)
+		})
+		if i >= 0 {
+			f.violate(Violation{
+				Rule: "T6", Claim: ClaimL, Key: o.Key, From: deadline, To: o.Acks[i].T,
+				Sentence: fmt.Sprintf("%s was unreachable from %s and still served %s at %s; the limit is %v",
+					o.Owner, at(s.From), o.Key, at(o.Acks[i].T), h.Terms.Eviction),
+			}, o.Acks[i], s.Event)
 		}
 	}
 }

@@ -47,6 +47,8 @@ const (
 	Write   = "write"   // through the gate, to the durable copy of the writer's own epoch
 	Read    = "read"    // of the reader's own copy
 	Recover = "recover" // seal all epochs below, read the newest copy, publish it under the own epoch
+	Erase   = "erase"   // seal all epochs below and remove their copies
+	Delete  = "delete"  // a client's request to delete an on-demand tenant
 
 	// Of a client of a fleet that is looked at from outside only.
 	Put  = "put"  // a write through some replica: its answer says who acknowledged it, and the epoch if it is told
@@ -58,7 +60,7 @@ var Commands = []string{Acquire, Renew, Release, Forget}
 
 var (
 	logged     = append(slices.Clip(Commands), Cluster)
-	operations = append(slices.Clip(Commands), Get, Owner, Write, Read, Recover, Put, List)
+	operations = append(slices.Clip(Commands), Get, Owner, Write, Read, Recover, Erase, Delete, Put, List)
 )
 
 // The phases of a run.
@@ -209,6 +211,9 @@ type Terms struct {
 	// Overdue is how long after its TTL a dead holder's key may still be held.
 	// Zero where faults can hold that up for any time.
 	Overdue time.Duration `json:"overdue,omitempty"`
+	// Eviction is how soon an unreachable replica must give up its tenants.
+	// Zero where other faults can delay that.
+	Eviction time.Duration `json:"eviction,omitempty"`
 	// Coverage is what the plan calls for: at least so many of each. The names
 	// are those of package check's coverage table.
 	Coverage map[string]int `json:"coverage,omitempty"`
@@ -232,10 +237,11 @@ const (
 
 	TellsEpochs  = "epochs"  // under which epochs owners were granted keys, or answered for them
 	TellsTenants = "tenants" // which replica of a fleet has which tenant open
+	TellsDemand  = "demand"  // sleeps and deletions of on-demand tenants
 )
 
 var tellable = []string{
-	TellsOps, TellsGates, TellsData, TellsLog, TellsWatch, TellsSums, TellsLeaks, TellsEpochs, TellsTenants, TellsLists,
+	TellsOps, TellsGates, TellsData, TellsLog, TellsWatch, TellsSums, TellsLeaks, TellsEpochs, TellsTenants, TellsDemand, TellsLists,
 }
 
 // Tell reports whether the arena writes down what.
@@ -254,6 +260,8 @@ func (t *Terms) validate() error {
 		return fmt.Errorf("clock_error %d must not be negative", t.ClockError)
 	case t.Available < 0:
 		return fmt.Errorf("available %d must not be negative", t.Available)
+	case t.Eviction < 0:
+		return fmt.Errorf("eviction %d must not be negative", t.Eviction)
 	case t.Overdue < 0:
 		return fmt.Errorf("overdue %d must not be negative", t.Overdue)
 	case t.FastestNode < 0 || t.FastestNode > 100:
@@ -337,7 +345,7 @@ func (e *Event) validateOperation() error {
 		err = errors.Join(err, need("owner", e.Owner != ""), need("req", e.Req != ""), need("ttl", e.TTL > 0))
 	case Renew:
 		err = errors.Join(err, e.validateTenure(), need("ttl", e.TTL > 0))
-	case Forget, Read, Recover:
+	case Forget, Read, Recover, Erase:
 		err = errors.Join(err, e.validateTenure())
 	case Release:
 		err = errors.Join(err, need("owner", e.Owner != ""), need("epoch or req", (e.Epoch != 0) != (e.Req != "" && e.Next == "")))

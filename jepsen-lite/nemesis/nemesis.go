@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"example.com/tenure/jepsen-lite/history"
+	"example.com/tenure/jepsen-lite/internal/web"
 	"example.com/tenure/jepsen-lite/plan"
 )
 
@@ -106,6 +107,9 @@ func (n *Nemesis) fault(ctx context.Context, f *plan.Fault, over time.Time) erro
 			if f.OfLinks() {
 				return n.strikeLinks(ctx, f, targets)
 			}
+			if f.Kind == plan.Unreachable {
+				return n.strikeLinks(ctx, &plan.Fault{Kind: plan.Partition}, n.linksToPorts(targets))
+			}
 			return n.Arena.Take(ctx, f, targets)
 		})
 	}
@@ -173,6 +177,19 @@ func (n *Nemesis) resolve(targets []string) []string {
 	}
 	slices.Sort(out)
 	return slices.Compact(out)
+}
+
+// linksToPorts returns the links from other replicas to the HTTP ports of hosts.
+func (n *Nemesis) linksToPorts(hosts []string) []string {
+	var links []string
+	for _, to := range hosts {
+		for i := range n.Plan.Replicas {
+			if from := n.Plan.HostOf(plan.ReplicaName(i)); from != to {
+				links = append(links, plan.Link(from, web.Host(to)))
+			}
+		}
+	}
+	return links
 }
 
 // strikeLinks takes a fault of links, all at once, and heals it likewise.

@@ -38,6 +38,10 @@ func (d *drawing) coverage(given bool) {
 		d.loseHolder(given, stretch{})
 		return
 	}
+	if p.Works(OnDemand) {
+		d.call(check.Sleeps, check.Deletions)
+		return
+	}
 	if p.Works(Tenants) {
 		d.call(check.HandedOver)
 		return
@@ -66,7 +70,7 @@ func (p *Plan) dropConflicts() {
 }
 
 // writes reports whether replicas write to durable copies.
-func (p *Plan) writes() bool { return p.Works(Contended) || p.Works(Ledger) || p.Works(Tenants) }
+func (p *Plan) writes() bool { return p.Works(Contended) || p.Works(Ledger) || p.hasTenants() }
 
 func (d *drawing) call(rows ...string) {
 	for _, row := range rows {

@@ -56,6 +56,9 @@ func Draw(seed uint64, o Options) *Plan {
 	}
 	d.restarts = len(o.Kinds) == 0 && len(o.Workload) == 0 && seed%restartsEvery == 0
 	d.cluster()
+	if len(o.Workload) == 0 && anyForwards(o.Kinds) {
+		o.Workload = []string{Tenants}
+	}
 	d.workload(o.Workload)
 	if d.restarts {
 		d.onlyRestarts()
@@ -63,6 +66,9 @@ func Draw(seed uint64, o Options) *Plan {
 		return p
 	}
 	d.swarm(o.Kinds, KindsOf(p.Arena))
+	if d.onlyUnreachable(len(o.Kinds) > 0) {
+		return p
+	}
 	d.beyond = !o.Timed && d.one(3)
 	d.faults()
 	slices.SortStableFunc(p.Faults, func(a, b Fault) int { return cmp.Compare(a.At, b.At) })
@@ -180,7 +186,7 @@ func (d *drawing) swarm(given, can []string) {
 	d.plan.Kinds = given
 	for len(d.plan.Kinds) == 0 && len(can) > 0 {
 		for _, name := range can {
-			if k, _ := kindOf(name); !k.optIn && d.one(2) && (!k.rare || d.one(5)) {
+			if k, _ := kindOf(name); !k.optIn && (!k.forwards || d.plan.hasTenants()) && d.one(2) && (!k.rare || d.one(5)) {
 				d.plan.Kinds = append(d.plan.Kinds, name)
 			}
 		}
@@ -413,13 +419,16 @@ const (
 	Contended = "contended" // replicas contend for the plan's keys and write to their durable copies through the gate
 	Batches   = "batches"   // each replica holds many keys, which are renewed in batches, and tries for some of the others'
 	TTLs      = "ttls"      // renewals and repeated acquires ask for another TTL every time
+	OnDemand  = "on-demand" // like Tenants, but tenants wake on request, sleep when idle and are deleted; it goes with no other
 	Ledger    = "ledger"    // Contended on a key of its own; the first release ran it on the ledger example's files
 	OneOff    = "one-off"   // replicas lock keys whose records go with their tenures; it goes with no other
 	Tenants   = "tenants"   // replicas serve tenants by package fleet, join, drain and fail to open some; it goes with no other
 )
 
 // Workloads are the names of all workloads.
-func Workloads() []string { return []string{Contended, Batches, TTLs, OneOff, Tenants, Ledger} }
+func Workloads() []string {
+	return []string{Contended, Batches, TTLs, OneOff, Tenants, Ledger, OnDemand}
+}
 
 // The number of keys of each workload but Contended, whose number the plan
 // says.
@@ -453,7 +462,7 @@ func (p *Plan) KeysOf(workload string) []string {
 		return numbered("l", 1)
 	case OneOff:
 		return numbered("o", oneOffKeys)
-	case Tenants:
+	case Tenants, OnDemand:
 		return numbered(TenantPrefix+"t", tenants)
 	}
 	return numbered("k", p.Keys)
@@ -463,7 +472,7 @@ func (p *Plan) KeysOf(workload string) []string {
 func (p *Plan) Tells() []string {
 	return slices.DeleteFunc([]string{
 		history.TellsOps, history.TellsEpochs, history.TellsGates, history.TellsData, history.TellsLog, history.TellsWatch, history.TellsSums,
-		history.TellsLeaks, history.TellsTenants,
+		history.TellsLeaks, history.TellsTenants, history.TellsDemand,
 	}, func(what string) bool {
 		switch what {
 		case history.TellsData:
@@ -471,7 +480,9 @@ func (p *Plan) Tells() []string {
 		case history.TellsGates:
 			return !p.writes() && !p.Works(Batches) && !p.Works(OneOff)
 		case history.TellsTenants:
-			return !p.Works(Tenants)
+			return !p.hasTenants()
+		case history.TellsDemand:
+			return !p.Works(OnDemand)
 		case history.TellsLog, history.TellsWatch:
 			return !p.Logged()
 		}
@@ -489,7 +500,7 @@ func (p *Plan) AnyKey(draw func(n int) int) string {
 // Logged reports whether the history has the committed log, and what nodes tell of
 // it. That of a fleet, and of one-off keys, has tenures which end by themselves, and
 // one that is restored begins anew.
-func (p *Plan) Logged() bool { return !p.Works(Tenants) && !p.Works(OneOff) && !p.Restores() }
+func (p *Plan) Logged() bool { return !p.hasTenants() && !p.Works(OneOff) && !p.Restores() }
 
 // Works reports whether the plan has a workload.
 func (p *Plan) Works(workload string) bool { return slices.Contains(p.Workload, workload) }
@@ -507,7 +518,7 @@ func numbered(prefix string, n int) []string {
 func (d *drawing) workload(given []string) {
 	d.plan.Workload = given
 	if len(given) > 0 {
-		if p := d.plan; p.Works(Tenants) {
+		if p := d.plan; p.hasTenants() {
 			// The dead planner's key expires, another one plans, lists, and waits until
 			// the members are the same; and then a fleet is to stay at rest.
 			p.Available += 4*p.TTL + Duration(10*time.Second)

@@ -53,6 +53,8 @@ const (
 	MovingFloor    = "moving-floor"    // the forgotten floor moves, as after "tenure cluster --stores-known", and then stops
 	StaleCopy      = "stale-copy"      // the nodes move to another address, and their old data directories start at the old one
 	MissedChange   = "missed-change"   // the node misses a membership change and then has to elect with the new members alone
+	Unreachable    = "unreachable"     // the replicas renew their leases, but no other replica reaches their HTTP port
+	AddressReused  = "address-reused"  // the replicas are killed, and an unrelated web server takes their HTTP address
 )
 
 // Names of targets that are hosts by another name when the fault strikes.
@@ -74,6 +76,7 @@ type kind struct {
 	alone     bool          // it strikes nodes that no other fault keeps from the rest
 	rare      bool          // it exists in few runs, since some checkers are off then
 	exclusive bool          // it expects a healthy cluster; see Plan.Conflict
+	forwards  bool          // it affects forwarding, so it needs a workload with tenants
 	optIn     bool          // a seed never chooses it; Options.Kinds must name it
 	downs     bool          // it keeps the nodes that it strikes from working
 	bootstrap bool          // it can strike while the cluster is bootstrapped
@@ -137,6 +140,8 @@ var kinds = []kind{
 	{name: MovingFloor, arenas: withNodes, shortest: 4 * time.Second, nodes: true, draw: (*drawing).leader},
 	{name: StaleCopy, arenas: onlyVirtual, alone: true, exclusive: true, shortest: 5 * time.Second, nodes: true, draw: (*drawing).majority},
 	{name: MissedChange, arenas: onlyVirtual, alone: true, exclusive: true, shortest: 5 * time.Second, nodes: true, draw: (*drawing).node},
+	{name: Unreachable, arenas: withNodes, forwards: true, shortest: 3 * time.Second, replicas: true, draw: (*drawing).replica},
+	{name: AddressReused, arenas: withNodes, forwards: true, shortest: time.Second, replicas: true, draw: (*drawing).replica},
 	{name: DiskFull, arenas: onlyVirtual, optIn: true, shortest: 200 * time.Millisecond, nodes: true, downs: true, draw: (*drawing).majority},
 }
 

@@ -89,7 +89,7 @@ func (p *Plan) Length() time.Duration { return time.Duration(p.Safety + p.Livene
 func (p *Plan) Terms() *history.Terms {
 	return &history.Terms{
 		Version: 2, Seed: p.Seed, Arena: p.Arena, TTL: time.Duration(p.TTL), Margin: time.Duration(p.Margin),
-		Timed: p.Timed(), FastestNode: p.fastestNode(), Available: time.Duration(p.Available), Overdue: p.overdue(), Coverage: p.Coverage,
+		Timed: p.Timed(), FastestNode: p.fastestNode(), Available: time.Duration(p.Available), Overdue: p.overdue(), Eviction: p.eviction(), Coverage: p.Coverage,
 	}
 }
 

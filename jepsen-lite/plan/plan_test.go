@@ -52,7 +52,7 @@ func TestDrawn(t *testing.T) {
 			}
 		}
 		for _, kind := range plan.KindsOf(arena) {
-			if existed[kind] == 0 && kind != plan.DiskFull {
+			if existed[kind] == 0 && !slices.Contains([]string{plan.DiskFull, plan.Unreachable, plan.AddressReused}, kind) {
 				t.Errorf("%s: no seed draws a %s", arena, kind)
 			}
 		}

@@ -135,8 +135,8 @@ func (p *Plan) validateCluster() error {
 	if err := allOf("workloads", p.Workload, Workloads()); err != nil {
 		return err
 	}
-	if (p.Works(Tenants) || p.Works(OneOff)) && len(p.Workload) > 1 {
-		return invalid("workloads", p.Workload, "%s or %s alone, or others", Tenants, OneOff)
+	if (p.hasTenants() || p.Works(OneOff)) && len(p.Workload) > 1 {
+		return invalid("workloads", p.Workload, "a single workload if it includes %s, %s or %s", Tenants, OnDemand, OneOff)
 	}
 	if len(p.Workload) == 0 {
 		return invalid("workloads", "[]", "at least one of %q", Workloads())
@@ -173,6 +173,8 @@ func (p *Plan) validateFault(which string, i int, can func(kind) bool, kinds []s
 	switch {
 	case !known || !can(k):
 		return invalid(field("kind"), f.Kind, "one of %q", kinds)
+	case k.forwards && !p.hasTenants():
+		return invalid(field("kind"), f.Kind, "used with the workload %s or %s", Tenants, OnDemand)
 	case i > 0 && f.At < p.Faults[i-1].At:
 		return invalid(field("at"), f.At, "at least that of the fault before it, %v", p.Faults[i-1].At)
 	case f.At < 0 || f.Ends() > time.Duration(p.Safety):

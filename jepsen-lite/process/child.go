@@ -238,9 +238,14 @@ func (p *participant) replica(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	peers, err := p.replicaNetwork()
+	if err != nil {
+		return err
+	}
+	defer peers.socket.Close()
 	work, err := workload.Start(ctx, workload.Config{
 		Name: p.setup.Name, Plan: p.setup.Plan, Store: client, Clock: p.clock, Journal: p.journal, Copies: p.do,
-		Calm: p.setup.Calm, Pass: p.pass, Logger: p.logger,
+		Calm: p.setup.Calm, Pass: p.pass, Logger: p.logger, Network: peers,
 	})
 	if err != nil {
 		return err

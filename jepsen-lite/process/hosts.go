@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"example.com/tenure/jepsen-lite/child"
+	"example.com/tenure/jepsen-lite/internal/web"
 	"example.com/tenure/jepsen-lite/nemesis"
 	"example.com/tenure/jepsen-lite/plan"
 	"example.com/tenure/jepsen-lite/workload"
@@ -71,6 +72,9 @@ func (a *arena) setup(name string) (*setup, error) {
 	}
 	var err error
 	s.Dials, err = a.dials(name)
+	if err == nil && s.Dir == "" && a.Plan.Forwards() {
+		err = a.addReplicaDials(s)
+	}
 	return s, err
 }
 
@@ -167,6 +171,8 @@ func (a *arena) Take(ctx context.Context, f *plan.Fault, hosts []string) (nemesi
 		return func(ctx context.Context) error { return a.move(ctx, hosts, false) }, err
 	case plan.MovingFloor:
 		return a.moveFloor(ctx, hosts)
+	case plan.AddressReused:
+		return a.reuseAddresses(ctx, hosts)
 	case plan.LastWill:
 		return a.killWithWill(ctx, hosts)
 	case plan.DiskLost, plan.Membership:
@@ -322,6 +328,7 @@ func (m *member) listen(words *os.File) {
 	if err != nil {
 		m.arena.fail(fmt.Errorf("words of %s: %w", m.name, err))
 	}
+	m.arena.net.Place(web.Host(m.name)) // nowhere: the port is free for other processes
 	ended := m.child.Err()
 	closeAll(m.stdin)
 	m.mu.Lock()
@@ -341,6 +348,8 @@ func (m *member) hear(w word) {
 	case w.Listens != "":
 		m.note(func() { m.listens = w.Listens })
 		m.arena.net.Place(m.name, w.Listens)
+	case w.Serves != "":
+		m.arena.net.Place(web.Host(m.name), w.Serves)
 	case w.Open:
 		m.owner = w.Owner // before anybody asks
 		close(m.open)

@@ -55,6 +55,7 @@ type word struct {
 	Event   *history.Event `json:"event,omitempty"`
 	Command *command       `json:"command,omitempty"` // on the durable copies
 	Listens string         `json:"listens,omitempty"` // a node's real address
+	Serves  string         `json:"serves,omitempty"`  // a replica's real HTTP address
 	Open    bool           `json:"open,omitempty"`    // it works, as far as it gets alone
 	Owner   string         `json:"owner,omitempty"`   // with it: under which name a replica holds its keys
 	Ready   bool           `json:"ready,omitempty"`   // a node is a member of a cluster that works

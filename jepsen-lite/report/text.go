@@ -61,6 +61,8 @@ func (r *Report) coverage() []check.Covered {
 		switch c.Name {
 		case check.UnknownOutcomes, check.AcknowledgedData:
 			return false
+		case check.Sleeps, check.Deletions:
+			return !r.history.Terms.Tell(history.TellsDemand)
 		case check.Successions:
 			return !fleet || !r.history.Terms.Tell(history.TellsEpochs)
 		case check.ListedKeys:

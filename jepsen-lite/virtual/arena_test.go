@@ -22,7 +22,7 @@ func carryOut(t *testing.T, p *plan.Plan) *history.History {
 		t.Fatal(err)
 	}
 	terms := p.Terms()
-	terms.Tells = []string{history.TellsOps, history.TellsGates, history.TellsData, history.TellsLog, history.TellsWatch, history.TellsSums, history.TellsLeaks}
+	terms.Tells = p.Tells()
 	if err := virtual.Do(t, virtual.Run{Plan: p, History: w, Terms: terms}); err != nil {
 		t.Fatal(err)
 	}

@@ -10,6 +10,7 @@ import (
 
 	"example.com/tenure"
 	"example.com/tenure/fleet"
+	"example.com/tenure/jepsen-lite/internal/web"
 	"example.com/tenure/jepsen-lite/plan"
 	"example.com/tenure/jepsen-lite/workload"
 )
@@ -21,6 +22,7 @@ type process struct {
 	arena  *arena
 	name   string
 	host   *Host
+	port   *Host          // serves HTTP
 	still  *standstill    // of the node that it embeds, if it does
 	client *client.Client // nil if it embeds a node
 	work   *workload.Process
@@ -32,7 +34,7 @@ type process struct {
 }
 
 func (a *arena) startProcess(name string) (*process, error) {
-	p := &process{arena: a, name: name}
+	p := &process{arena: a, name: name, port: a.net.Host(web.Host(a.plan.HostOf(name)))}
 	p.changed = sync.NewCond(&p.mu)
 	store, clock, err := p.connect()
 	if err != nil {
@@ -40,7 +42,7 @@ func (a *arena) startProcess(name string) (*process, error) {
 	}
 	p.work, err = workload.Start(a.ctx, workload.Config{
 		Name: name, Plan: a.plan, Store: store, Clock: clock, Journal: a, Copies: a.copies.Do,
-		Calm: a.calm, Pass: p.pass, Logger: a.logger(name),
+		Calm: a.calm, Pass: p.pass, Logger: a.logger(name), Network: replicaNetwork{p.host, p.port},
 	})
 	if err != nil {
 		p.disconnect()
@@ -122,6 +124,7 @@ func (p *process) die() {
 
 // kill makes the process do nothing any more.
 func (p *process) kill() {
+	p.port.Die()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.dead = true

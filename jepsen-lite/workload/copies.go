@@ -2,6 +2,7 @@ package workload
 
 import (
 	"errors"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -62,6 +63,21 @@ func (c copies) succeed(l *holder.Lease) (from uint64, values history.Set, err e
 	return from, values, nil
 }
 
+// erase empties the key under the lease's epoch, and then removes the older copies.
+func (c copies) erase(l *holder.Lease) error {
+	if err := c.at(Acquired); err != nil {
+		return err
+	}
+	if seal := c.cfg.Copies(Command{F: sealEmpty, Key: l.Key(), Epoch: l.Epoch()}); seal.Sealed > l.Epoch() {
+		return errForeign
+	}
+	if err := c.at(Sealed); err != nil {
+		return err
+	}
+	c.cfg.Copies(Command{F: purge, Key: l.Key(), Epoch: l.Epoch()})
+	return nil
+}
+
 // newest returns the newest live copy and its epoch, 0 for none.
 func (c copies) newest(l *holder.Lease) (uint64, history.Set, error) {
 	var found uint64
@@ -120,6 +136,9 @@ const (
 	Read    = "read"    // gives the values in the copy of Epoch
 	Write   = "write"   // adds Value to the copy of Epoch
 	Publish = "publish" // makes Values the copy of Epoch
+
+	sealEmpty = "seal-empty" // Seal, and if that raises the seal, publishes an empty copy in the same step
+	purge     = "purge"      // removes the copies below Epoch
 )
 
 // An Answer is what a command gives.
@@ -166,6 +185,13 @@ func (r *register) do(c Command) (a Answer) {
 	case Seal:
 		r.sealed = max(r.sealed, c.Epoch)
 		a.Sealed = r.sealed
+	case sealEmpty:
+		if c.Epoch > r.sealed {
+			r.sealed, r.copies[c.Epoch] = c.Epoch, nil
+		}
+		a.Sealed = r.sealed
+	case purge:
+		maps.DeleteFunc(r.copies, func(epoch uint64, _ history.Set) bool { return epoch < c.Epoch })
 	case Look:
 		a.Sealed = r.sealed
 	case List:

@@ -17,6 +17,7 @@ import (
 	"example.com/tenure/jepsen-lite/history"
 	"example.com/tenure/jepsen-lite/nemesis"
 	"example.com/tenure/jepsen-lite/plan"
+	"example.com/tenure/node"
 )
 
 // A Journal is where a process writes down what it does. All methods can be
@@ -57,7 +58,7 @@ const (
 var errDead = errors.New("the process is dead")
 
 // A Config says what an incarnation of a replica works with. Everything but
-// Calm, Pass and Logger is required.
+// Calm, Pass, Logger and Network is required.
 type Config struct {
 	Name    string     // of the replica
 	Plan    *plan.Plan // keys, TTL, margin, seed and workloads
@@ -74,6 +75,9 @@ type Config struct {
 	Pass func(at Point) bool
 
 	Logger hclog.Logger
+
+	// Network carries HTTP between replicas. Only a plan that forwards requires it.
+	Network node.Network
 
 	// Deprecated: Folder is ignored. No workload writes files.
 	Folder string
@@ -95,6 +99,12 @@ type Process struct {
 func Start(ctx context.Context, cfg Config) (*Process, error) {
 	if cfg.Pass == nil {
 		cfg.Pass = func(Point) bool { return true }
+	}
+	if cfg.Plan.Forwards() && cfg.Network == nil {
+		return nil, fmt.Errorf("start replica %s: the plan forwards requests, so Config.Network must be set", cfg.Name)
+	}
+	if cfg.Plan.Terms().Eviction > 0 {
+		cfg.Calm = 0 // the workload's own drains and failures would hide a missing eviction
 	}
 	p := &Process{cfg: cfg}
 	p.store = &recorder{process: p}
@@ -120,6 +130,7 @@ var workloads = map[string]func(*Process){
 	plan.Batches:   (*Process).batch,
 	plan.TTLs:      (*Process).changeTTLs,
 	plan.Tenants:   (*Process).serveTenants,
+	plan.OnDemand:  (*Process).serveOnDemand,
 	plan.OneOff:    (*Process).lock,
 }
 

@@ -59,7 +59,7 @@ func (r *recorder) call(ctx context.Context, asks []history.Event, send func(con
 // only those of its tenants. The others are forgotten by themselves, which no
 // checker understands.
 func (r *recorder) tells(ask *history.Event) bool {
-	return !strings.HasPrefix(ask.Key, plan.FleetName+"/") || strings.HasPrefix(ask.Key, plan.TenantPrefix)
+	return !strings.HasPrefix(ask.Key, plan.FleetName+"/") || strings.HasPrefix(ask.Key, plan.TenantPrefix) && !strings.HasPrefix(ask.Key, plan.TenantPrefix+guestPrefix)
 }
 
 func refuse(n int) []tenure.Result {
@@ -133,7 +133,7 @@ func (r *recorder) recordHold(ask history.Event, g tenure.Grant, sent, reading t
 func (r *recorder) Acquire(ctx context.Context, req tenure.AcquireRequest) []tenure.Result {
 	asks := make([]history.Event, len(req.Asks))
 	for i, a := range req.Asks {
-		asks[i] = history.Event{F: history.Acquire, Key: a.Key, Owner: req.Owner, Req: a.RequestID, TTL: a.TTL, Wait: a.Wait, Forget: a.OneOff}
+		asks[i] = history.Event{F: history.Acquire, Key: a.Key, Owner: req.Owner, Req: a.RequestID, TTL: a.TTL, Wait: a.Wait, Forget: a.OneOff || a.Unrecorded}
 	}
 	return r.call(ctx, asks, func(ctx context.Context) []tenure.Result { return r.process.cfg.Store.Acquire(ctx, req) })
 }

@@ -41,8 +41,16 @@ func (p *Process) calm() bool { return p.cfg.Journal.Now() >= p.cfg.Calm }
 
 // live is one life of the replica: the last one lasts until the end of the run.
 func (s *servant) live() {
-	f, err := fleet.Join(s.ctx, s.config())
+	cfg := s.config()
+	if s.onDemand() {
+		s.configureDemand(&cfg)
+	}
+	if s.cfg.Plan.Forwards() {
+		s.configureForwarding(&cfg)
+	}
+	f, err := fleet.Join(s.ctx, cfg)
 	if err != nil {
+		s.note("", err)
 		return
 	}
 	defer func() {
@@ -52,6 +60,12 @@ func (s *servant) live() {
 	}()
 	asking, stop := context.WithCancel(s.ctx)
 	defer s.ask(asking, f)()
+	if s.cfg.Plan.Forwards() {
+		defer s.serveHTTP(asking, f)()
+	}
+	if s.onDemand() {
+		defer s.driveDemand(asking, f)()
+	}
 	defer stop()
 	for s.sleep(between(s.chance, s.ttl(), 8*s.ttl())) {
 		if s.calm() {
@@ -102,12 +116,14 @@ func (s *servant) config() fleet.Config[*tenant] {
 // strikes reports whether something strikes now that comes and goes, one time in
 // so many: the same for all processes that ask for it.
 func (p *Process) strikes(what string, in uint64) bool {
-	if p.calm() {
-		return false
-	}
+	return !p.calm() && p.sharedChance(what, in, 4*p.ttl())
+}
+
+// sharedChance is true in one of so many periods, the same ones in every process.
+func (p *Process) sharedChance(what string, in uint64, period time.Duration) bool {
 	h := fnv.New64a()
 	_, _ = h.Write([]byte(what)) // never fails
-	return rand.New(rand.NewPCG(p.cfg.Plan.Seed+uint64(p.cfg.Journal.Now()/(4*p.ttl())), h.Sum64())).Uint64N(in) == 0
+	return rand.New(rand.NewPCG(p.cfg.Plan.Seed+uint64(p.cfg.Journal.Now()/period), h.Sum64())).Uint64N(in) == 0
 }
 
 // list returns the tenants that there are now, sometimes late.
@@ -166,7 +182,9 @@ func (s *servant) ask(ctx context.Context, f *fleet.Fleet[*tenant]) (wait func()
 		s.work.Go(func() {
 			defer func() { done <- struct{}{} }()
 			for ctx.Err() == nil && s.sleep(between(rng, time.Millisecond, 100*time.Millisecond)) {
-				s.request(ctx, f, strings.TrimPrefix(key, plan.TenantPrefix), rng)
+				if name := strings.TrimPrefix(key, plan.TenantPrefix); !s.idle(name) {
+					s.request(ctx, f, name, rng)
+				}
 			}
 		})
 	}
@@ -183,14 +201,13 @@ func (s *servant) request(ctx context.Context, f *fleet.Fleet[*tenant], name str
 	var served *tenant
 	var done glance
 	err := f.Do(ctx, name, func(_ context.Context, t *tenant) error {
+		t = t.forRequest()
 		work := t.write
 		if rng.IntN(6) == 0 {
 			work = t.read
 		}
-		if err := work(); errors.Is(err, errSealed) || errors.Is(err, errForeign) {
-			return errors.Join(fleet.ErrBroken, err)
-		} else if err != nil {
-			return err
+		if err := work(); err != nil {
+			return brokenIfSealed(err)
 		}
 		if !t.sleep(between(rng, time.Millisecond, 100*time.Millisecond)) {
 			return errDead
@@ -204,6 +221,28 @@ func (s *servant) request(ctx context.Context, f *fleet.Fleet[*tenant], name str
 	if err == nil && served != nil {
 		s.gate(served.lease, 0, 0, done)
 	}
+}
+
+// forRequest returns the tenant with its own source of randomness, because
+// requests run concurrently.
+func (t *tenant) forRequest() *tenant {
+	return &tenant{t.Process, t.lease, copies{t.Process, rand.New(rand.NewPCG(rand.Uint64(), 0))}}
+}
+
+// brokenIfSealed makes the fleet close a tenant that has a successor.
+func brokenIfSealed(err error) error {
+	if errors.Is(err, errSealed) || errors.Is(err, errForeign) {
+		return errors.Join(fleet.ErrBroken, err)
+	}
+	return err
+}
+
+// clientRand returns a source of randomness for a new client goroutine.
+func (s *servant) clientRand() *rand.Rand { return rand.New(rand.NewPCG(s.chance.Uint64(), 0)) }
+
+// anyTenant returns the name of a random tenant.
+func (s *servant) anyTenant(rng *rand.Rand) string {
+	return strings.TrimPrefix(s.cfg.Plan.AnyKey(rng.IntN), plan.TenantPrefix)
 }
 
 // List implements fleet.Cluster. Nothing that a fleet reads is written down: its
