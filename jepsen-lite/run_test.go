@@ -51,3 +51,13 @@ func TestRegressions(t *testing.T) {
 		})
 	}
 }
+
+func TestOnDemandTenants(t *testing.T) {
+	p := plan.Draw(1, plan.Options{Safety: 10 * time.Second, Workload: []string{plan.OnDemand}, Kinds: []string{plan.AddressReused, plan.MovingFloor}})
+	p.Coverage = map[string]int{check.AcknowledgedData: 1, check.Sleeps: 1, check.Deletions: 1}
+	var out strings.Builder
+	r, err := jepsenlite.RunPlan(t, p, jepsenlite.Options{Dir: t.TempDir(), Out: &out})
+	if err != nil || r.Judgement.Verdict != check.Valid {
+		t.Errorf("want a valid run: %v\n%s", err, &out)
+	}
+}

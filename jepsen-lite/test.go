@@ -299,6 +299,9 @@ func (r *run) carry(ctx context.Context, a *fleet.Arena) (begun bool, err error)
 		return false, err
 	}
 	r.t.Logf("jepsen-lite: %d replicas, %d keys, TTL %v, %d faults of %q in %v; plan %s", p.Replicas, p.Keys, p.TTL, len(p.Faults), p.Kinds, p.Safety, filepath.Join(r.dir, PlanFile))
+	if len(p.Faults) == 0 && len(p.Kinds) > 0 {
+		r.t.Logf("jepsen-lite: warning: no fault fits into %v: set Duration to at least 5 TTLs", p.Safety)
+	}
 	for _, kind := range slices.Sorted(maps.Keys(a.Off())) {
 		r.t.Logf("jepsen-lite: fault %s is off: %s", kind, a.Off()[kind])
 	}

@@ -129,7 +129,8 @@ func (d *drawing) fleet() {
 	p.Replicas, p.Keys, p.Names = s.Replicas, len(s.Keys), s.Keys
 	p.TTL, p.Available = Duration(s.TTL), Duration(s.Available)
 	d.swarm(nil, s.Can)
-	if len(p.Kinds) > 0 {
+	// A schedule ends at the first fault that does not fit, so it can be empty.
+	for try := 0; try < 100 && len(p.Kinds) > 0 && len(p.Faults) == 0; try++ {
 		d.faults()
 	}
 	p.Coverage = map[string]int{check.AcknowledgedData: p.Keys}

@@ -347,3 +347,13 @@ func TestOverdue(t *testing.T) {
 		}
 	}
 }
+
+func TestShortFleetPlanHasAFault(t *testing.T) {
+	o := service(3, plan.KindsOf(plan.Fleet)...)
+	o.Safety, o.Service.TTL = 10*time.Second, 2*time.Second
+	for seed := range uint64(300) {
+		if len(plan.Draw(seed, o).Faults) == 0 {
+			t.Errorf("seed %d has no fault", seed)
+		}
+	}
+}

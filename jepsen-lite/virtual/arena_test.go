@@ -184,3 +184,18 @@ func TestBootstrapWithALongElectionTimeout(t *testing.T) {
 	p.Election, p.Faults, p.Coverage = plan.Duration(8*time.Second), nil, nil
 	wholly(t, p)
 }
+
+// A stale copy need not stop if no node can report the move, so a kill must not overlap it.
+func TestConflictingFaultIsSkipped(t *testing.T) {
+	p := plan.Draw(188, plan.Options{Safety: 6 * time.Second, Kinds: []string{plan.Kill, plan.StaleCopy}, Workload: []string{plan.Contended}})
+	second := plan.Duration(time.Second)
+	p.Faults = []plan.Fault{
+		{Kind: plan.Kill, For: 2 * second, Targets: []string{"n2"}},
+		{Kind: plan.StaleCopy, At: second, For: 5 * second, Targets: []string{"n1"}},
+	}
+	h := carryOut(t, p)
+	noted := slices.ContainsFunc(h.Events, func(e history.Event) bool { return e.Kind == history.Note && e.F == plan.StaleCopy })
+	if len(h.Faults) != 1 || !noted {
+		t.Errorf("%d faults, noted %v; want only the kill, and a note", len(h.Faults), noted)
+	}
+}
