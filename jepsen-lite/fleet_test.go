@@ -107,6 +107,9 @@ const (
 // A fleet that is right passes, also where the broken ones don't, and the
 // checkers did look.
 func TestRightFleet(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow; run without -short")
+	}
 	for name, o := range together(t, map[string]jepsenlite.Config{
 		"all": toyRun(t, noDefect, 3), "kill": toyRun(t, noDefect, killsAll, plan.KillHolder), "pause": toyRun(t, noDefect, pausesOwner, plan.PauseHolder),
 	}) {
@@ -128,6 +131,9 @@ func TestRightFleet(t *testing.T) {
 
 // Each defect is found by the checker that is for it, and the test fails.
 func TestBrokenFleets(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow; run without -short")
+	}
 	by := map[string]string{
 		twoOwners: "epochs/S2", losesWrites: "data/W2", fallingEpoch: "epochs/S2", writesTwice: "data/W7", noGate: "epochs/S2",
 	}
@@ -198,6 +204,9 @@ func (f *inProcess) Read(_ context.Context, _ jepsenlite.Replica, key string) (j
 
 // What an adapter can't do is off, is told, and is in the reports.
 func TestUnsupported(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow; run without -short")
+	}
 	f := &inProcess{values: make(map[string][]uint64), refuse: true}
 	c := toyConfig(t, f)
 	c.Duration = time.Second
@@ -240,6 +249,9 @@ func TestNothingToJudge(t *testing.T) {
 // can't be read any more leaves it open what it has, which fails the test
 // unless it is told otherwise.
 func TestOutOfWork(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow; run without -short")
+	}
 	configs := make(map[string]jepsenlite.Config)
 	for name, f := range map[string]*inProcess{"no writes": {writes: 6}, "no reads": {reads: 7}, "no reads, which skips": {reads: 7}, "no reads, which passes": {reads: 7}} {
 		f.values = make(map[string][]uint64)
@@ -315,6 +327,9 @@ func TestTooLittleTime(t *testing.T) {
 // A plan that was written down is carried out again, whatever else is asked
 // for, and one of another fleet is refused.
 func TestPlanAgain(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow; run without -short")
+	}
 	c := toyConfig(t, &inProcess{values: make(map[string][]uint64)})
 	c.Duration, c.Seed = time.Second, 5
 	if jepsenlite.Run(t, c) == nil {
@@ -356,6 +371,9 @@ func TestToBeCut(t *testing.T) {
 // A run that is interrupted, or killed, leaves no process behind, and its
 // history as far as it went.
 func TestCutOff(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow; run without -short")
+	}
 	exe, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
@@ -424,6 +442,9 @@ func await(t *testing.T, what string, holds func() bool) {
 // Nothing of the harness is left in the process of the test, here with a fleet
 // of one.
 func TestLeavesNothing(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow; run without -short")
+	}
 	before := goleak.IgnoreCurrent()
 	c := toyConfig(t, &inProcess{values: make(map[string][]uint64)})
 	c.Duration, c.Replicas = time.Second, 1

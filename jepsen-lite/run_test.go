@@ -13,6 +13,9 @@ import (
 
 // A fleet of package fleet serves its tenants under faults, and comes to rest.
 func TestFleetOfTenants(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow; run without -short")
+	}
 	p := plan.Draw(1, plan.Options{Safety: 10 * time.Second, Workload: []string{plan.Tenants}, Kinds: []string{plan.KillHolder, plan.PauseHolder, plan.Partition}})
 	var told strings.Builder
 	r, err := jepsenlite.RunPlan(t, p, jepsenlite.Options{Dir: filepath.Join(t.TempDir(), "run"), Out: &told})
@@ -27,6 +30,9 @@ func TestFleetOfTenants(t *testing.T) {
 // What a run has found once stays found: each plan broke a promise of the
 // product before a fix, or seemed to before one of the arena.
 func TestRegressions(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow; run without -short")
+	}
 	paths, err := filepath.Glob("testdata/regressions/*.json")
 	if err != nil || len(paths) == 0 {
 		t.Fatalf("no plans: %v", err)
@@ -53,6 +59,9 @@ func TestRegressions(t *testing.T) {
 }
 
 func TestOnDemandTenants(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow; run without -short")
+	}
 	p := plan.Draw(1, plan.Options{Safety: 10 * time.Second, Workload: []string{plan.OnDemand}, Kinds: []string{plan.AddressReused, plan.MovingFloor}})
 	p.Coverage = map[string]int{check.AcknowledgedData: 1, check.Sleeps: 1, check.Deletions: 1}
 	var out strings.Builder

@@ -21,6 +21,9 @@ import (
 // A soak that is interrupted tells what it has so far, is unknown, and leaves
 // neither processes nor folders of what was cut off.
 func TestInterruptedSoak(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow; run without -short")
+	}
 	program, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
@@ -63,6 +66,9 @@ func TestInterruptedSoak(t *testing.T) {
 // A run whose process ends without a report has crashed, whatever its exit code
 // is: that of a panic is the one of an unknown verdict.
 func TestCrashedRun(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow; run without -short")
+	}
 	defer func(name string) { os.Args[0] = name }(os.Args[0])
 	os.Args[0] = "jepsen-lite" // what the processes are to be, and not these tests again
 	dir := t.TempDir()
@@ -86,6 +92,9 @@ func TestCrashedRun(t *testing.T) {
 
 // A run of a soak ends when the soak has been killed.
 func TestRunEndsWithItsSoak(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow; run without -short")
+	}
 	program, err := self()
 	if err != nil {
 		t.Fatal(err)

@@ -15,6 +15,9 @@ import (
 // The search and Porcupine come to one verdict, on histories of which about half
 // can be explained.
 func TestSearchAgreesWithPorcupine(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow; run without -short")
+	}
 	verdicts := make(map[bool]int)
 	rapid.Check(t, func(t *rapid.T) {
 		steps := drawSteps(t)

@@ -215,6 +215,9 @@ func (q *events) Pop() any {
 
 // No checker cries wolf: the runs of a correct product are valid.
 func TestGoodRunsAreValid(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow; run without -short")
+	}
 	seeds := uint64(4)
 	if testing.Short() {
 		seeds = 1
@@ -235,6 +238,9 @@ func TestGoodRunsAreValid(t *testing.T) {
 
 // Each planted defect is found by the checkers that are there for it.
 func TestPlantedDefectsAreFound(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow; run without -short")
+	}
 	for defect, by := range map[string]string{
 		"expiry-early":           "linear logorder overlap",
 		"restart-forgets":        "linear logorder",

@@ -99,6 +99,9 @@ func children(t *testing.T) []string {
 // Real processes under all faults keep their promise, every checker has
 // something to judge, and nothing is left.
 func TestValid(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow; run without -short")
+	}
 	p := shortPlan()
 	h, err := carryOut(t, t.Context(), t.TempDir(), p)
 	if err != nil {
@@ -139,6 +142,9 @@ func TestValid(t *testing.T) {
 // A run that is interrupted ends at once, whatever stands, and leaves no
 // process.
 func TestInterrupted(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow; run without -short")
+	}
 	p := shortPlan()
 	p.Safety, p.Faults = seconds(600), p.Faults[:3]
 	for i := range p.Faults {
@@ -162,6 +168,9 @@ func TestInterrupted(t *testing.T) {
 // A node that does not come back is no failure of the harness but something to
 // judge, and so is how long a dead holder's key is held meanwhile.
 func TestBreach(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow; run without -short")
+	}
 	p, dir := shortPlan(), t.TempDir()
 	p.TTL = seconds(1)
 	p.Faults = []plan.Fault{
@@ -227,6 +236,9 @@ func victim(dir string) int {
 // A run whose arena is killed leaves no process behind, not even one that
 // stands still.
 func TestArenaIsKilled(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow; run without -short")
+	}
 	dir := t.TempDir()
 	cmd := exec.Command(os.Args[0])
 	cmd.Env = append(os.Environ(), victimEnv+"="+dir)

@@ -134,6 +134,9 @@ func TestWhatIsOpen(t *testing.T) {
 // A node that does what none may is a violation, and what comes of that is no
 // error of the run's.
 func TestBreach(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow; run without -short")
+	}
 	path := t.TempDir() + "/history.jsonl"
 	w, err := history.Create(path)
 	if err != nil {
