@@ -283,10 +283,11 @@ func TestPlantedDefectsAreFound(t *testing.T) {
 }
 
 // Every row of the coverage table is filled by an ordinary run, so that a
-// plan can call for it; those of a fleet are in TestCoverageOfAFleet.
+// plan can call for it; those of a fleet are in TestCoverageOfAFleet and
+// TestOnDemandTenants.
 func TestCoverageIsReached(t *testing.T) {
 	for _, c := range check.Cover(synthesize(t, 1, "")) {
-		if c.Seen == 0 && !slices.Contains([]string{check.NearFence, check.Successions, check.ListedKeys}, c.Name) {
+		if c.Seen == 0 && !slices.Contains([]string{check.NearFence, check.Successions, check.ListedKeys, check.Sleeps, check.Deletions}, c.Name) {
 			t.Errorf("no %s in a whole run", c.Name)
 		}
 	}

@@ -92,9 +92,9 @@ func TestDefectThatNoLongerFits(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, c := range []struct{ name, folder, find, want string }{
-		{"gone", "holder", "no such text", "has 0 times"},
+		{"gone", "holder", "no such text", "this text 0 times"},
 		{"twice", "holder", "return", "times, expected once"},
-		{"no package", "nowhere", "x", "has 0 times"},
+		{"no package", "nowhere", "x", "this text 0 times"},
 	} {
 		_, err := source.Plant(&Defect{Name: "old", Changes: []Change{{Package: c.folder, Find: c.find}}})
 		if err == nil || !strings.Contains(err.Error(), c.want) {

@@ -110,8 +110,8 @@ func TestKillAfter(t *testing.T) {
 // healed, is an error of the run that says what is wrong.
 func TestProbesFail(t *testing.T) {
 	for broken, want := range map[string]string{
-		"kill": "running where it must be gone", "start": "gone where it must be running",
-		"pause": "running where it must be stopped", "resume": "stopped where it must be running",
+		"kill": "running, expected gone", "start": "gone, expected running",
+		"pause": "running, expected stopped", "resume": "stopped, expected running",
 	} {
 		t.Run(broken, func(t *testing.T) {
 			kind := plan.Kill

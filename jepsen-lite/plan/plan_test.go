@@ -6,6 +6,7 @@ import (
 	"maps"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -141,7 +142,7 @@ func TestCoverage(t *testing.T) {
 		}
 		return numbers
 	}
-	whole := len(check.Rows) - 2 // but for what only fleets have
+	whole := len(check.Rows) - 4 // but for what only fleets have
 	for _, c := range []struct {
 		name string
 		o    plan.Options

@@ -2,7 +2,6 @@ package plan_test
 
 import (
 	"testing"
-	"time"
 
 	"example.com/tenure/jepsen-lite/plan"
 )

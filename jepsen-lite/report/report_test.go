@@ -202,7 +202,7 @@ func TestReignsAreDrawn(t *testing.T) {
 	if err := load(t, "good/fleet-frozen-owner").HTML(&page); err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"r1 answered for k1 at epoch 1", "r2 answered for k1 at epoch 2", "pause-holder"} {
+	for _, want := range []string{"r1 served k1 at epoch 1", "r2 served k1 at epoch 2", "pause-holder"} {
 		if !strings.Contains(page.String(), want) {
 			t.Errorf("the page lacks %q", want)
 		}
@@ -211,7 +211,7 @@ func TestReignsAreDrawn(t *testing.T) {
 	if err := load(t, "bad/epochs-fleet-old-owner-answers").Text(&text); err != nil {
 		t.Fatal(err)
 	}
-	if !strings.Contains(text.String(), "k1 epoch 2 of r2: asked from 0.005000s on") {
+	if !strings.Contains(text.String(), "k1 epoch 2 of r2: first request at 0.005000s") {
 		t.Errorf("it is not told who answered: %s", &text)
 	}
 }

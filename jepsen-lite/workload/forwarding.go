@@ -12,6 +12,8 @@ import (
 	"example.com/tenure/jepsen-lite/internal/web"
 )
 
+func (s *servant) forwards() bool { return s.cfg.Network != nil && s.cfg.Plan.Forwards() }
+
 func (s *servant) addr() string { return web.Addr(s.cfg.Plan.HostOf(s.cfg.Name)) }
 
 func (s *servant) configureForwarding(cfg *fleet.Config[*tenant]) {

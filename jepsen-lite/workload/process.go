@@ -76,7 +76,7 @@ type Config struct {
 
 	Logger hclog.Logger
 
-	// Network carries HTTP between replicas. Only a plan that forwards requires it.
+	// Network carries HTTP between replicas. With nil, they forward no requests.
 	Network node.Network
 
 	// Deprecated: Folder is ignored. No workload writes files.
@@ -99,9 +99,6 @@ type Process struct {
 func Start(ctx context.Context, cfg Config) (*Process, error) {
 	if cfg.Pass == nil {
 		cfg.Pass = func(Point) bool { return true }
-	}
-	if cfg.Plan.Forwards() && cfg.Network == nil {
-		return nil, fmt.Errorf("start replica %s: the plan forwards requests, so Config.Network must be set", cfg.Name)
 	}
 	if cfg.Plan.Terms().Eviction > 0 {
 		cfg.Calm = 0 // the workload's own drains and failures would hide a missing eviction

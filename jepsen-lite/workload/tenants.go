@@ -45,7 +45,7 @@ func (s *servant) live() {
 	if s.onDemand() {
 		s.configureDemand(&cfg)
 	}
-	if s.cfg.Plan.Forwards() {
+	if s.forwards() {
 		s.configureForwarding(&cfg)
 	}
 	f, err := fleet.Join(s.ctx, cfg)
@@ -60,7 +60,7 @@ func (s *servant) live() {
 	}()
 	asking, stop := context.WithCancel(s.ctx)
 	defer s.ask(asking, f)()
-	if s.cfg.Plan.Forwards() {
+	if s.forwards() {
 		defer s.serveHTTP(asking, f)()
 	}
 	if s.onDemand() {
