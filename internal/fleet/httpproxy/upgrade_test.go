@@ -34,6 +34,7 @@ func TestRollingUpgrade(t *testing.T) {
 		in, out := must(cmd.StdinPipe()), must(cmd.StdoutPipe())
 		var addr string
 		must(fmt.Fscanln(must(out, cmd.Start()), &addr))
+		t.Cleanup(func() { cmd.Wait() }) // the context kills it, but only while this process lives
 		balancer.Lock()
 		defer balancer.Unlock()
 		addrs, stops = append(addrs, addr), append(stops, func() error { in.Close(); return cmd.Wait() })
