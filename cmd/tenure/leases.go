@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"example.com/tenure"
+	"example.com/tenure/internal/access"
 	"example.com/tenure/internal/httpapi"
 	"example.com/tenure/internal/input"
 	"example.com/tenure/internal/outcome"
@@ -157,7 +158,7 @@ func persist(ctx context.Context, command, key string, attempt func() error) err
 		var now *tenure.UnavailableError
 		switch {
 		case !errors.As(err, &now):
-			if before != nil && errors.Is(err, tenure.ErrHeld) {
+			if before != nil && variesByAttempt(err) {
 				return outcome.AfterUnknown(command, key, 0, err)
 			}
 			return err
@@ -176,6 +177,13 @@ func persist(ctx context.Context, command, key string, attempt func() error) err
 			return before
 		}
 	}
+}
+
+// variesByAttempt reports whether another node, or an earlier attempt, may have accepted
+// the request that err refuses.
+func variesByAttempt(err error) bool {
+	var refused *tenure.InvalidError
+	return errors.Is(err, tenure.ErrHeld) || errors.Is(err, tenure.ErrQuota) || errors.As(err, &refused) && refused.Field == access.Field
 }
 
 // explainTTL restates a node's refusal of ttl_ms in terms of --ttl.
