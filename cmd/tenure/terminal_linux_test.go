@@ -118,6 +118,17 @@ func TestBackupShowsProgressOnATerminal(t *testing.T) {
 	term.ends(backup, 0)
 }
 
+func TestRestoreShowsProgressOnATerminal(t *testing.T) {
+	term := openPseudoTerminal(t)
+	// The input stalls until a line is typed, and then turns out to be corrupt.
+	const script = `{ printf 'tenure backup '; head -c 2097152 /dev/zero; read line; } | tenure restore - --id n1 --data "$0" --old-cluster-is-gone`
+	restore := term.run("sh", "-c", script, t.TempDir())
+	term.reads("restoring: 2.0 MiB")
+	term.types("\n")
+	term.reads(" \rtenure") // the progress line is erased before the error
+	term.ends(restore, 1)
+}
+
 // awaitState waits until a process is in a state, as /proc has it.
 func awaitState(t *testing.T, pid int, state string) {
 	t.Helper()
