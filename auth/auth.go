@@ -5,7 +5,7 @@
 // looks, [Lease] acquires, renews, releases and forgets, [Admin] changes the
 // cluster, [Node] is one of it. A certificate has a role by its names
 // (DNS names and URIs of its subject alternative names, compared whole, never its
-// common name), an HTTP request also by a token.
+// common name), a client also by a token.
 //
 // It assumes that the authority signs names only for those whom they belong to,
 // and that the clocks of hosts are right to within the certificates' validity.
@@ -84,7 +84,7 @@ type TLS struct {
 	// may do nothing. Nil allows the names read, lease and admin to do what they
 	// say.
 	Allow map[string]Role
-	// Tokens, if not nil, give roles to HTTP requests.
+	// Tokens, if not nil, give roles to HTTP requests and to clients that set Token.
 	Tokens *Tokens
 	// Migrate takes plain text too, from anybody and for everything, and dials it
 	// where there is no TLS yet. It is for the first of two rolling restarts
@@ -94,6 +94,9 @@ type TLS struct {
 	// to their role in Allow. Each rule must have a prefix. If it is not nil, the
 	// names read, lease and admin have no default role.
 	AllowPrefixes map[string][]Rule
+	// Token identifies a client whose Credentials return an empty certificate. It is
+	// sent only over TLS, to a verified node. A certificate takes precedence.
+	Token string
 }
 
 // Validate reports, as a [*tenure.InvalidError], what would let in the wrong ones or
@@ -104,6 +107,9 @@ func (t *TLS) Validate() error {
 	}
 	if t.Credentials == nil {
 		return &tenure.InvalidError{Field: "TLS.Credentials", Value: "nil", Bound: "set unless TLS is nil"}
+	}
+	if len(t.Token) > maxToken {
+		return &tenure.InvalidError{Field: "TLS.Token", Value: fmt.Sprintf("of %d bytes", len(t.Token)), Bound: fmt.Sprintf("at most %d bytes", maxToken)}
 	}
 	for name, role := range t.Allow {
 		if role > Admin {

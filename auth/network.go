@@ -27,7 +27,7 @@ func (t *TLS) Secure(network Network) Network { return &secure{tls: t, network: 
 // A Peer is the other end of a connection. Its role is known once something was
 // read from the connection.
 type Peer interface {
-	// Role returns what the peer's certificate may do, [None] without one.
+	// Role returns what the peer's certificate or token may do, [None] without one.
 	Role() Role
 }
 
@@ -89,6 +89,7 @@ func (l *listener) recheck() {
 			return
 		case <-tick.C:
 			l.secure.recheck(time.Now())
+			l.secure.recheckTokens()
 		}
 	}
 }
@@ -108,7 +109,7 @@ func (s *secure) recheck(now time.Time) {
 		if c.caller.Role == Node {
 			at = c.since
 		}
-		if roots == c.roots && at.Before(c.chain[0].NotAfter) {
+		if c.chain == nil || roots == c.roots && at.Before(c.chain[0].NotAfter) {
 			continue
 		}
 		if verify(c.chain, roots, at, x509.ExtKeyUsageClientAuth) != nil {
@@ -133,6 +134,7 @@ type conn struct {
 	talk   net.Conn // what is read and written, once it is known
 	caller Caller
 	chain  []*x509.Certificate // of the peer, nil without a certificate
+	token  string              // of a peer without a certificate
 	since  time.Time
 
 	// Under the lock of secure, once the handshake is over. Roots are those by which
@@ -179,11 +181,17 @@ func (c *conn) handshake() (net.Conn, error) {
 		VerifyConnection:       c.verify,
 		NextProtos:             []string{protocol, "http/1.1"},
 	}
+	if t.Tokens != nil {
+		config.NextProtos = slices.Insert(config.NextProtos, 0, tokenProtocol)
+	}
 	secured := tls.Server(raw, config)
 	if err := secured.Handshake(); err != nil {
 		return nil, fmt.Errorf("TLS: %w", err)
 	}
-	if c.chain != nil {
+	if err := c.receiveToken(secured); err != nil {
+		return nil, fmt.Errorf("reading the token: %w", err)
+	}
+	if c.chain != nil || c.token != "" {
 		c.secure.mu.Lock()
 		if c.secure.open == nil {
 			c.secure.open = make(map[*conn]struct{})
@@ -305,6 +313,10 @@ func (t *TLS) Dial(ctx context.Context, dial func(context.Context) (net.Conn, er
 	secured := tls.Client(raw, t.dialling())
 	err = secured.HandshakeContext(ctx)
 	if err == nil {
+		if err := sendToken(ctx, secured, t.Token); err != nil {
+			_ = raw.Close()
+			return nil, fmt.Errorf("sending the token to %s: %w", addr, err)
+		}
 		return &dialled{Conn: secured, raw: raw}, nil
 	}
 	_ = raw.Close()
@@ -316,6 +328,10 @@ func (t *TLS) Dial(ctx context.Context, dial func(context.Context) (net.Conn, er
 
 // dialling returns what this end asks of a node that it dials.
 func (t *TLS) dialling() *tls.Config {
+	protocols := []string{protocol}
+	if t.Token != "" {
+		protocols = []string{tokenProtocol, protocol}
+	}
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13,
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
@@ -325,7 +341,7 @@ func (t *TLS) dialling() *tls.Config {
 		// does all that is skipped here.
 		InsecureSkipVerify: true,
 		VerifyConnection:   t.verifyNode,
-		NextProtos:         []string{protocol},
+		NextProtos:         protocols,
 	}
 }
 

@@ -11,7 +11,7 @@ import (
 	"example.com/tenure/internal/input"
 )
 
-// Tokens are secrets that HTTP requests can come with, and what each may do.
+// Tokens are secrets that clients can present, and what each may do.
 // They are kept in a file of lines, which is read again when it is a second old:
 //
 //	lease ledger 9f86d081884c7d659a2feaa0c55ad015a3bf4f1b2b0b822cd15d6c15b0f00a08

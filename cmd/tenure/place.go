@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"example.com/tenure/auth"
+	"example.com/tenure/client"
 	"example.com/tenure/internal/httpapi"
 	"example.com/tenure/internal/input"
 )
@@ -30,6 +31,13 @@ func (p *place) client() (*httpapi.Client, error) {
 	return client, err
 }
 
+// dial returns a client of the binary protocol.
+func (p *place) dial() (*client.Client, error) {
+	secure := *p.tls
+	secure.Token = *p.token
+	return client.Dial(client.Config{Addrs: p.addrs, TLS: orNil(&secure)})
+}
+
 // place declares --addr and --timeout.
 func (c *call) place() *place {
 	p := c.address()
@@ -42,16 +50,17 @@ const tokenVariable = "TENURE_TOKEN"
 
 // address declares --addr and the flags for credentials.
 func (c *call) address() *place {
-	p := &place{token: new(string)}
+	p := &place{}
 	given := c.list(flagRow{name: "addr", value: "HOST:PORT,...",
 		usage: fmt.Sprintf("node addresses (default $%s, or %s)", addrVariable, defaultAddr)})
-	if c.verb != "run" && c.verb != "fleet" { // these use the binary protocol, which has no tokens
-		p.token = c.text(flagRow{name: "token", value: "TOKEN", usage: "API token, used with --tls-ca (default $" + tokenVariable + ")"}, nil)
-		c.afterwards(func() error {
-			*p.token = strings.TrimSpace(cmp.Or(*p.token, c.lookup(tokenVariable)))
-			return nil
-		})
-	}
+	p.token = c.text(flagRow{name: "token", value: "TOKEN", usage: "API token, used with --tls-ca (default $" + tokenVariable + ")"}, nil)
+	c.afterwards(func() error {
+		*p.token = strings.TrimSpace(cmp.Or(*p.token, c.lookup(tokenVariable)))
+		if *p.token != "" {
+			c.setenv(tokenVariable, *p.token) // the supervisor of 'tenure run' releases the key with it
+		}
+		return nil
+	})
 	p.tls = c.tlsOrToken(p.token)
 	c.afterwards(func() (err error) {
 		what, items := "--addr", *given

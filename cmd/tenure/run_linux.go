@@ -11,8 +11,6 @@ import (
 	"slices"
 	"time"
 
-	"example.com/tenure/client"
-
 	"github.com/hashicorp/go-hclog"
 	"golang.org/x/sys/unix"
 
@@ -48,7 +46,7 @@ func (r *run) do(ctx context.Context) error {
 	// of SIGPIPE, and the command with it.
 	catch(make(chan os.Signal, 1), unix.SIGPIPE)
 	log := r.logger(hclog.Warn, false)
-	client, err := client.Dial(client.Config{Addrs: r.where.addrs, TLS: orNil(r.where.tls)})
+	client, err := r.where.dial()
 	if err != nil {
 		return err
 	}
