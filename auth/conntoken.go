@@ -1,6 +1,7 @@
 package auth
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"encoding/binary"
@@ -48,6 +49,7 @@ func (c *conn) receiveToken(from *tls.Conn) error {
 	if c.chain == nil {
 		c.token = string(token)
 		c.caller = c.secure.tls.Tokens.Caller(c.token)
+		c.caller.Name = cmp.Or(c.caller.Name, "an unknown token")
 	}
 	return nil
 }

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"example.com/tenure"
-	"example.com/tenure/client"
 	"example.com/tenure/fleet"
 	fleetstate "example.com/tenure/internal/fleet/state"
 )
@@ -58,7 +57,7 @@ func prepareFleet(c *call) action {
 		return c.usage("%s which replica?", what.value)
 	})
 	return func(ctx context.Context) error {
-		conn, err := client.Dial(client.Config{Addrs: where.addrs, TLS: orNil(where.tls)})
+		conn, err := where.dial()
 		if err != nil {
 			return err
 		}

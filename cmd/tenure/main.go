@@ -341,6 +341,9 @@ func hint(err error) string {
 	if errors.As(err, &refused) && (refused.Field == "path" || refused.Field == "body") {
 		return "the node may run an older version that lacks this feature; see 'tenure status'"
 	}
+	if strings.Contains(err.Error(), "(forbidden)") { // the client keeps only the text of a refused connection
+		return "check the certificate or token, and the node's --allow and --tokens"
+	}
 	if errors.Is(err, httpapi.ErrTLSRequired) {
 		return "the node requires TLS: set --tls-ca with either --tls-cert and --tls-key, or --token"
 	}
