@@ -14,6 +14,7 @@ import (
 	"runtime/debug"
 	"slices"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -89,7 +90,7 @@ func dispatch(args []string, env environment) int {
 		if len(args) == 0 {
 			out, code = env.stderr, exitUsage
 		}
-		fmt.Fprintf(out, usage, wrap(plan.Workloads()), wrap(plan.Kinds()))
+		fmt.Fprintf(out, usage, strings.Join(plan.Workloads(), ", "), strings.Join(plan.Kinds(), ", "))
 		return code
 	}
 	verb, known := verbs[args[0]]

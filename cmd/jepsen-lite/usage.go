@@ -1,10 +1,6 @@
 package main
 
-import (
-	"slices"
-	"strings"
-)
-
+// Scripts read the values of --workload and --faults between ": " and ";".
 const usage = `jepsen-lite injects faults into lease clusters and checks that each key has at most one owner.
 
 usage:
@@ -15,8 +11,10 @@ usage:
 
 flags of run:
   --arena NAME     virtual (simulated, in virtual time) or process (real processes) (default virtual)
-  --workload LIST  workloads to run (default contended, plus batches and ttls for some seeds)
-  --faults LIST    fault kinds to inject (default chosen by the seed)
+  --workload LIST  workloads to run: %s;
+                   (default contended, plus batches and ttls for some seeds)
+  --faults LIST    fault kinds to inject: %s;
+                   (default chosen by the seed)
   --duration D     length of the fault phase, in cluster time (default 1m)
   --seed N         seed of the first plan (default random)
   --for D          keep starting runs with consecutive seeds for this long, in real time
@@ -39,22 +37,7 @@ A LIST is separated by commas, and a repeated list flag adds to the list.
 A run writes plan.json, history.jsonl, log/, results.json, junit.xml and timeline.html. A replay
 repeats the plan but not goroutine scheduling or Raft's timeouts, so a rare violation may need --runs.
 
-workloads:
-  %s
-
-faults:
-  %s
-
 exit codes:
   0 valid, 1 violation or surviving mutant, 2 unknown (inconclusive), 254 invalid usage,
   255 unreadable input or harness failure
 `
-
-// wrap formats names as indented lines of the usage text.
-func wrap(names []string) string {
-	var lines []string
-	for line := range slices.Chunk(names, 7) {
-		lines = append(lines, strings.Join(line, ", "))
-	}
-	return strings.Join(lines, ",\n  ")
-}
