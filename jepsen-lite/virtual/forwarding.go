@@ -2,6 +2,7 @@ package virtual
 
 import (
 	"net"
+	"time"
 
 	"example.com/tenure/jepsen-lite/internal/web"
 	"example.com/tenure/jepsen-lite/plan"
@@ -19,10 +20,15 @@ func (n replicaNetwork) Listen(addr string) (net.Listener, error) { return n.por
 // reuseAddresses kills replicas and starts an unrelated server at each address.
 func (a *arena) reuseAddresses(f *plan.Fault, hosts []string) func() {
 	return each(hosts, func(host string) func() {
-		restart := a.killReplicas(f, []string{host})
+		// The port closes immediately, but killReplicas can take a TTL to return. By
+		// then the leases have expired and no request is forwarded to the address.
+		killed := make(chan func(), 1)
+		go func() { killed <- a.killReplicas(f, []string{host}) }()
+		restart := func() { (<-killed)() }
+		a.sleep(time.Millisecond)
 		l, err := a.net.Host(web.Host(host)).Listen(web.Addr(host))
 		if err != nil {
-			a.note("address-reused: " + err.Error()) // the previous such fault is not healed yet
+			a.note("address-reused: " + err.Error()) // the port is still in use
 			return restart
 		}
 		stop := web.Serve(l, web.Stranger(host, a.Record))
