@@ -38,7 +38,9 @@ spec:
   replicas: 3
   # With Parallel, a RollingUpdate replaces a healthy pod while another is down.
   # Update with deploy/rollout.sh, which respects the disruption budget.
-  updateStrategy: {type: OnDelete}
+  updateStrategy:
+    type: OnDelete
+    rollingUpdate: null # clears the default of an existing StatefulSet, which OnDelete forbids
   podManagementPolicy: Parallel # no pod is ready until a majority runs
   selector: {matchLabels: {app: tenure}}
   template:
