@@ -158,7 +158,7 @@ func (m *membership) checkOriginalStopped(peer wire.Hello) error {
 	if who, err := m.lookAt(m.ctx, addr); err == nil && who.Incarnation == peer.Incarnation && who.Moves.Last() != peer.Moves.Last() {
 		return fmt.Errorf("%s still runs at %s, so the node at %s uses a copy of its data directory: stop the copy", peer.NodeID, addr, peer.Addr)
 	}
-	return nil
+	return m.ctx.Err() // a probe that was cancelled says nothing about the member
 }
 
 // survey runs once after a restart. It lets the node take part in Raft unless a

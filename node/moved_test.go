@@ -182,6 +182,19 @@ func TestCloneDoesNotDisplaceTheMember(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		s.grants("n3")
 	})
+	onSite(t, "peer stops while it looks for the member", func(s *site) {
+		clone(s)
+		s.cut("n3-clone", "n1", "n3")
+		s.start("n3-clone")
+		s.hosts["n3"].Freeze()
+		time.Sleep(1500 * time.Millisecond)
+		s.must(s.nodes["n2"].Close())
+		s.kill("n2", "n3-clone")
+		s.hosts["n3"].Thaw()
+		s.start("n2")
+		s.ready("n2")
+		s.grants("n3")
+	})
 	onSite(t, "clone advertises the same name", func(s *site) {
 		clone(s)
 		s.change = func(_ string, cfg *node.Config) { cfg.Advertise = "n3:1" }
@@ -216,5 +229,35 @@ func TestSupersededNodesStayStopped(t *testing.T) {
 		s.change = nil
 		s.start("n2")
 		s.grants("n2")
+	})
+}
+
+func TestMovedNodeIsNotTakenForACopy(t *testing.T) {
+	moves(t)
+	onSite(t, "back and forth beyond its history", func(s *site) {
+		s.bootstrap("n2", "n1", "n3")
+		s.dirs["n1-new"] = s.dirs["n1"]
+		from, to := "n1", "n1-new"
+		for i := range 40 {
+			s.kill(from)
+			s.start(to)
+			if i%13 == 0 { // the other moves are interrupted
+				s.ready(to)
+			}
+			if i == 0 {
+				s.kill("n3") // misses the other moves
+			}
+			from, to = to, from
+		}
+		s.kill("n2")
+		s.start("n3")
+		s.grants(from)
+	})
+	onSite(t, "old host is silent", func(s *site) {
+		s.bootstrap("n1", "n2", "n3")
+		s.cut("n1", "n1-new", "n2", "n3")
+		s.kill("n3")
+		s.move("n1")
+		s.grants("n1-new")
 	})
 }
