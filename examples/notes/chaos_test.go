@@ -20,8 +20,8 @@ import (
 )
 
 const (
-	envRoutes = "NOTES_TEST_ROUTES" // makes the test binary a replica; PUBLIC=RELAY ...
-	envStore  = "NOTES_TEST_STORE"  // an empty --store for another backend
+	envRoutes = "NOTES_TEST_ROUTES"  // makes the test binary a replica; PUBLIC=RELAY ...
+	envStore  = "DURABLE_TEST_STORE" // an empty --store for another backend
 )
 
 func TestMain(m *testing.M) {
