@@ -43,7 +43,7 @@ func run(ctx context.Context, args []string, network node.Network) error {
 	store := durable.New(backend)
 	go sweepHourly(ctx, store)
 	log.Printf("%s is listening on %s: PUT /notes/TENANT/ID, GET or DELETE /notes/TENANT", r.id, r.listener.Addr())
-	return errors.Join(serve(ctx, r, store), r.node.Close())
+	return errors.Join(serve(ctx, r, store), r.closeNode("notes"))
 }
 
 // sweepHourly removes what crashed or paused replicas left in the store.

@@ -79,7 +79,7 @@ func start(t *testing.T, args ...string) (stop func() error) {
 	stop = sync.OnceValue(func() error { cancel(); return <-done })
 	t.Cleanup(func() {
 		if err := stop(); err != nil {
-			t.Log(err) // expected where the others stop first and take the quorum along
+			t.Errorf("stop: %v", err)
 		}
 	})
 	return stop
@@ -139,17 +139,22 @@ func TestThreeReplicasWithTLS(t *testing.T) {
 	for _, p := range peers {
 		nodes = append(nodes, p.ID+"="+p.Node)
 	}
-	var stopLast func() error
+	var stops []func() error
 	for _, p := range peers {
-		stopLast = start(t, "--id", p.ID, "--http", p.HTTP, "--peers", strings.Join(nodes, ","), "--tls-ca", "ca", "--tls-cert", "cert", "--tls-key", "key")
+		stops = append(stops, start(t, "--id", p.ID, "--http", p.HTTP, "--peers", strings.Join(nodes, ","), "--tls-ca", "ca", "--tls-cert", "cert", "--tls-key", "key"))
 	}
 	for i := range 9 {
 		expect(t, "PUT", fmt.Sprintf("http://%s/notes/t%d/a", peers[i%3].HTTP, i), "milk", "")
 	}
-	must(t, stopLast())
+	must(t, stops[2]())
 	for i := range 9 {
 		expect(t, "GET", fmt.Sprintf("http://%s/notes/t%d", peers[i%2].HTTP, i), "", `{"a":"milk"}`)
 	}
+
+	// The last replica stops a moment after the other one, and still has a quorum.
+	go stops[1]() // the cleanup checks the result
+	time.Sleep(250 * time.Millisecond)
+	must(t, stops[0]())
 }
 
 func TestInvalidFlags(t *testing.T) {

@@ -7,11 +7,13 @@ import (
 	"net"
 	"net/http"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 
 	"example.com/tenure/auth"
+	"example.com/tenure/fleet"
 	"example.com/tenure/node"
 )
 
@@ -57,4 +59,21 @@ func openReplica(ctx context.Context, s settings, network node.Network) (r repli
 		return r, errors.Join(err, r.listener.Close())
 	}
 	return r, nil
+}
+
+// closeNode stops the node once no replica of the fleet has been draining for a second.
+// Replicas that stop together need each other's nodes to release their leases.
+func (r replica) closeNode(fleetName string) error {
+	draining := func(other fleet.Replica) bool { return other.Leaving && !other.Dead }
+	start := time.Now()
+	for last := start; len(r.peers) > 1 && time.Since(last) < time.Second && time.Since(start) < 25*time.Second; {
+		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+		status, err := fleet.ReadStatus(ctx, r.node, fleetName)
+		cancel()
+		if err == nil && slices.ContainsFunc(status.Replicas, draining) {
+			last = time.Now()
+		}
+		time.Sleep(200 * time.Millisecond)
+	}
+	return r.node.Close()
 }
