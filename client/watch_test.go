@@ -66,7 +66,7 @@ func serveScript(t *testing.T, network *wiretest.Net, host string, cluster func(
 				return
 			}
 			ctx, id := cluster()
-			self := wire.Hello{ClusterID: id, NodeID: host, Incarnation: "i", FormatVersion: fsm.NewestVersion}
+			self := wire.Hello{ClusterID: id, NodeID: host, Incarnation: "i", FormatVersion: uint64(fsm.NewestVersion())}
 			peer, err := wire.ReadHello(conn)
 			if err != nil {
 				return

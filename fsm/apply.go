@@ -342,8 +342,8 @@ func milliseconds(ttl time.Duration) uint32 { return uint32(ttl / time.Milliseco
 // change applies a Cluster command: all of it, or nothing if a value is
 // invalid.
 func (s *State) change(c *Settings, r *Result) {
-	if c.Version > NewestVersion {
-		s.fault = fmt.Errorf("%w: the cluster was finalized to version %d, and this program knows up to %d: use a newer one", ErrUnknown, c.Version, NewestVersion)
+	if c.Version > newestVersion {
+		s.fault = fmt.Errorf("%w: the cluster was finalized to version %d, and this program knows up to %d: use a newer one", ErrUnknown, c.Version, newestVersion)
 		return
 	}
 	if r.Reason = s.invalidSettings(c); r.Reason != "" {

@@ -130,8 +130,8 @@ func CheckEntry(entry []byte) error {
 
 // checkVersion refuses what a newer program wrote.
 func checkVersion(version uint8) error {
-	if version < FirstVersion || version > NewestVersion {
-		return fmt.Errorf("%w: version %d, and this program knows %d to %d: use a newer one", ErrUnknown, version, FirstVersion, NewestVersion)
+	if version < FirstVersion || version > newestVersion {
+		return fmt.Errorf("%w: version %d, and this program knows %d to %d: use a newer one", ErrUnknown, version, FirstVersion, newestVersion)
 	}
 	return nil
 }

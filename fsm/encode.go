@@ -8,11 +8,13 @@ import (
 	"time"
 )
 
-// NewestVersion is the newest version of entries and snapshots that this program
+// NewestVersion returns the newest version of entries and snapshots that this program
 // knows. It reads all from [FirstVersion] on, for ever, and writes the one that
 // the cluster was finalized to, which all its members know: see
 // [Settings.Version]. A later release may raise it.
-const NewestVersion = 2
+func NewestVersion() uint8 { return newestVersion }
+
+const newestVersion = 2
 
 // FormatVersion is the same as [FirstVersion].
 //

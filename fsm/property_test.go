@@ -62,7 +62,7 @@ func newWorld() *world {
 func (w *world) found(t *rapid.T) {
 	w.start = snapshotBytes(t, w.state)
 	w.apply(t, []Command{{Kind: Cluster, Settings: Settings{ClusterID: "c0", LargestTTL: largestDrawn,
-		Version:   rapid.Uint8Range(0, NewestVersion).Draw(t, "version"),
+		Version:   rapid.Uint8Range(0, newestVersion).Draw(t, "version"),
 		EpochBase: rapid.SampledFrom([]uint64{0, 1 << 37}).Draw(t, "base")}}})
 }
 

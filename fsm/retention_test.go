@@ -80,7 +80,7 @@ func TestOnlyOwnForgetKillsData(t *testing.T) {
 	keys := []string{"ann", "bob", "eve"}
 	rapid.Check(t, func(t *rapid.T) {
 		d := &driver{t: t}
-		d.bootstrap(NewestVersion, 0)
+		d.bootstrap(newestVersion, 0)
 		forgotten, epochs, recorded := map[string]uint64{}, map[string]uint64{}, map[string]bool{}
 		backup, backupForgotten := snapshotBytes(t, d.State), maps.Clone(forgotten)
 		base := uint64(0)
@@ -133,7 +133,7 @@ func TestOnlyOwnForgetKillsData(t *testing.T) {
 			},
 			"bootstrap": func(*rapid.T) {
 				base += 1 << 20
-				d.bootstrap(NewestVersion, base)
+				d.bootstrap(newestVersion, base)
 				clear(forgotten)
 			},
 			"": func(t *rapid.T) {

@@ -13,7 +13,7 @@ import (
 func TestScanReadsOnlyItsPage(t *testing.T) {
 	const limit = 100
 	d, random, keys := &driver{t: t}, rand.New(rand.NewPCG(1, 2)), map[string]bool{}
-	d.bootstrap(NewestVersion, 0)
+	d.bootstrap(newestVersion, 0)
 	for _, share := range []float64{0.9, 0.02, 0.5, 0} {
 		for _, i := range random.Perm(8 * blockSlots) {
 			key := fmt.Sprintf("%0*d", i%40, i)

@@ -191,7 +191,7 @@ func TestRestoreTellsVersionsAndStatesApart(t *testing.T) {
 		want error
 	}{"no snapshot": {0, ErrChecksum}, "a version to come": {len(magic), ErrUnknown}, "another state": {len(snapshot) - 8, ErrChecksum}} {
 		changed := bytes.Clone(snapshot)
-		changed[c.at] += NewestVersion
+		changed[c.at] += newestVersion
 		if _, err := Restore(bytes.NewReader(sealed(changed[:len(changed)-4]...))); !errors.Is(err, c.want) {
 			t.Errorf("%s: %v, want %v", what, err, c.want)
 		}

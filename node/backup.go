@@ -420,7 +420,7 @@ func whoIsAt(ctx context.Context, cfg RestoreConfig, m tenure.Member) string {
 	var peer wire.Hello
 	if err == nil {
 		defer conn.Close()
-		peer, err = wire.Greet(ctx, conn, wire.Hello{Purpose: wire.PurposeAPI, FormatVersion: fsm.NewestVersion})
+		peer, err = wire.Greet(ctx, conn, wire.Hello{Purpose: wire.PurposeAPI, FormatVersion: uint64(fsm.NewestVersion())})
 	}
 	switch {
 	case peer.NodeID == "": // a node that refuses a hello says its name, too

@@ -202,7 +202,7 @@ func (m *membership) listHash() string {
 func (m *membership) introduction() *wire.Identity {
 	i := m.node.identity()
 	who := &wire.Identity{ID: i.ID, Incarnation: i.Incarnation, Process: m.process, Addr: m.node.Addr(), ClusterID: i.ClusterID,
-		Version: fsm.NewestVersion, List: m.listHash(), Alone: m.alone(), Promise: i.Promise, Places: m.places(),
+		Version: fsm.NewestVersion(), List: m.listHash(), Alone: m.alone(), Promise: i.Promise, Places: m.places(),
 		Moves: m.moves.get().History, KnownMoves: m.knownMoves()}
 	if m.listedAddr() == who.Addr {
 		who.ListedIndex = m.node.lastIndex()
@@ -269,7 +269,7 @@ func (m *membership) tryBootstrap(listed []*wire.Identity) error {
 	if err != nil {
 		return err
 	}
-	fresh := &bootstrap.Cluster{ID: newToken(), LargestTTL: m.cfg.LargestTTL, EpochBase: epochBase(time.Now()), Version: fsm.NewestVersion}
+	fresh := &bootstrap.Cluster{ID: newToken(), LargestTTL: m.cfg.LargestTTL, EpochBase: epochBase(time.Now()), Version: fsm.NewestVersion()}
 	promises := make([]bootstrap.Promise, len(promised))
 	for i, who := range promised {
 		promises[i] = who.Promise

@@ -95,7 +95,7 @@ func (n *Node) hello() wire.Hello {
 	i := n.identity()
 	hasRun := len(i.Predecessors) > 0 && (i.Addr != restoredAddr || n.raft.Load() != nil)
 	return wire.Hello{ClusterID: i.ClusterID, Predecessors: i.Predecessors, HasRun: hasRun, NodeID: i.ID, Incarnation: i.Incarnation,
-		Moves: n.membership.moves.get().History, FormatVersion: fsm.NewestVersion}
+		Moves: n.membership.moves.get().History, FormatVersion: uint64(fsm.NewestVersion())}
 }
 
 // serveConn serves one connection of the framed protocol.

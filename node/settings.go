@@ -39,10 +39,10 @@ func (n *Node) configure(ctx context.Context, change tenure.ClusterChange, hops 
 	err := n.atLeader(ctx, hops, wire.OpConfigure, change, nil, func(ctx context.Context, r *raft.Raft) error {
 		settings := fsm.Settings{LargestTTL: change.LargestTTL, ResumeFloor: change.StoresKnown}
 		if change.Finalize {
-			if err := n.allKnow(ctx, r, fsm.NewestVersion); err != nil {
+			if err := n.allKnow(ctx, r, fsm.NewestVersion()); err != nil {
 				return err
 			}
-			settings.Version = fsm.NewestVersion
+			settings.Version = fsm.NewestVersion()
 		}
 		if err := n.applySettings(ctx, settings); err != nil || !change.StopFloor {
 			return err
@@ -67,13 +67,13 @@ func (n *Node) applySettings(ctx context.Context, settings fsm.Settings) error {
 // requireFinalized fails unless the cluster uses this program's format version. It
 // guards requests that an older leader would ignore.
 func (n *Node) requireFinalized(ctx context.Context) error {
-	if n.machine.Version() < fsm.NewestVersion {
+	if n.machine.Version() < fsm.NewestVersion() {
 		if err := n.catchUp(ctx); err != nil {
 			return err
 		}
 	}
-	if version := n.machine.Version(); version < fsm.NewestVersion {
-		return invalid.NotFinalized("", version, fsm.NewestVersion)
+	if version := n.machine.Version(); version < fsm.NewestVersion() {
+		return invalid.NotFinalized("", version, fsm.NewestVersion())
 	}
 	return nil
 }

@@ -23,7 +23,7 @@ func TestUpgrade(t *testing.T) {
 	u := newServers(t)
 	u.programs["old"] = u.build(nil)
 	u.programs["new"] = u.build(func(source string) string {
-		return strings.Replace(source, "const NewestVersion = 2\n", "const NewestVersion = 3\n", 1)
+		return strings.Replace(source, "const newestVersion = 2\n", "const newestVersion = 3\n", 1)
 	})
 	for _, id := range []string{"n1", "n2", "n3"} {
 		u.start(id, "old")

@@ -68,7 +68,7 @@ func (s *Store) SetReachable(reachable bool) {
 			Clock:     s.clock,
 			Propose:   s.propose,
 			Stalled:   func() bool { return false },
-			Bootstrap: fsm.Settings{ClusterID: "holdertest", LargestTTL: tenure.DefaultLargestTTL, Version: fsm.NewestVersion},
+			Bootstrap: fsm.Settings{ClusterID: "holdertest", LargestTTL: tenure.DefaultLargestTTL, Version: fsm.NewestVersion()},
 			Fail:      broken,
 		})
 		s.advance()

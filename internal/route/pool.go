@@ -53,7 +53,7 @@ func NewClientPool(network wire.Network, addrs []string, clock tenure.Clock) *Po
 	pin := wire.Pin{Addrs: addrs, Clock: clock}
 	p := NewPool(network, func() wire.Hello {
 		h := pin.Hello()
-		h.FormatVersion = fsm.NewestVersion
+		h.FormatVersion = uint64(fsm.NewestVersion())
 		return h
 	})
 	p.meet = func(addr string, node wire.Hello) *wire.Refused {

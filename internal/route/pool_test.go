@@ -103,7 +103,7 @@ func TestClientLeavesTheOldCluster(t *testing.T) {
 		p := NewClientPool(network.Host("c"), []string{"old", "new"}, tenure.MonotonicClock())
 		defer p.Close()
 		meet := func(node wire.Hello) *wire.Conn {
-			node.Incarnation, node.FormatVersion = "i", fsm.NewestVersion
+			node.Incarnation, node.FormatVersion = "i", uint64(fsm.NewestVersion())
 			l, err := network.Host(node.NodeID).Listen(node.NodeID)
 			if err != nil {
 				t.Fatal(err)

@@ -195,7 +195,7 @@ func DecodeLeaseAnswer(p []byte, commands []fsm.Command) ([]tenure.Result, error
 func explainOldNode(err error) error {
 	var e *tenure.InvalidError
 	if errors.As(err, &e) && e.Field == "request" && strings.Contains(e.Value, "this program knows 1 to 1:") {
-		return invalid.NotFinalized("", fsm.FirstVersion, fsm.NewestVersion)
+		return invalid.NotFinalized("", fsm.FirstVersion, fsm.NewestVersion())
 	}
 	return err
 }

@@ -183,7 +183,7 @@ func TestFormatRisesWithTheFirstNewerEntry(t *testing.T) {
 	for i, c := range []struct {
 		version uint8
 		want    string
-	}{{fsm.FirstVersion, "format 2"}, {fsm.NewestVersion, "format 3"}, {fsm.FirstVersion, "format 3"}} {
+	}{{fsm.FirstVersion, "format 2"}, {fsm.NewestVersion(), "format 3"}, {fsm.FirstVersion, "format 3"}} {
 		stores, err := d.Open()
 		check(t, err)
 		data, err := fsm.AppendVersion(nil, c.version, nil)
