@@ -131,17 +131,27 @@ func Held(ctx context.Context) (token uint64, err error) {
 	return l.lease.Epoch(), err
 }
 
+const quotaRetry = time.Second
+
 // Campaign calls lead whenever this process is elected: when it has locked the
 // key. The context that lead is given ends with the leadership, and lead has to
 // return then; after a lost leadership Campaign waits in the queue again. When lead
 // returns by itself, the leadership is given up, and Campaign returns what lead
 // did. It also returns, with an error, when ctx has ended, or the holder or its
-// store was closed.
+// store was closed. At the key quota it keeps trying.
 func (l *Locks) Campaign(ctx context.Context, key string, lead func(ctx context.Context) error) error {
 	for {
 		leading, resign, err := l.Lock(ctx, key)
 		if errors.Is(err, tenure.ErrLost) {
 			continue // the grant came too late to be of use
+		}
+		if errors.Is(err, tenure.ErrQuota) { // the key's record went with the last leadership
+			select {
+			case <-time.After(quotaRetry):
+				continue
+			case <-ctx.Done():
+				return errors.Join(err, ctx.Err())
+			}
 		}
 		if err != nil {
 			return err
