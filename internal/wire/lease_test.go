@@ -319,3 +319,20 @@ func BenchmarkLease(b *testing.B) {
 		b.SetBytes(int64(len(request) + len(answer)))
 	}
 }
+
+// A large batch shares one error only if every command has the same outcome.
+func TestCommonFailureKeepsOutcome(t *testing.T) {
+	for _, rest := range []bool{false, true} {
+		for _, last := range []bool{false, true} {
+			of, results := make([]fsm.Command, 20), make([]tenure.Result, 20)
+			for i := range results {
+				results[i].Err = &tenure.UnavailableError{MaybeApplied: rest, Reason: "no leader"}
+			}
+			results[19].Err = &tenure.UnavailableError{MaybeApplied: last, Reason: "no leader"}
+			got, err := DecodeLeaseAnswer(AppendLeaseAnswer(nil, of, results), of)
+			if rest == last && !reflect.DeepEqual(err, results[0].Err) || rest != last && !reflect.DeepEqual(got, results) {
+				t.Errorf("maybe applied %t, the last %t: got %v, %v", rest, last, got, err)
+			}
+		}
+	}
+}
