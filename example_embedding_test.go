@@ -14,7 +14,7 @@ import (
 	"example.com/tenure/node"
 )
 
-// The code of docs/embedding.md. It runs on a cluster of one node in memory.
+// The code of docs/guides/embedding.md. It runs on a cluster of one node in memory.
 
 // openNode returns a node that is ready, and what closes it.
 func openNode() (*node.Node, func()) {

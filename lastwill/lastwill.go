@@ -20,7 +20,7 @@
 // # When it is right
 //
 // Only where the store that the leases guard keeps the rule of the durable layer
-// (docs/durable-layer.md): a write that the process sent before it died may land
+// (docs/design/storage-fencing.md): a write that the process sent before it died may land
 // after its successor has begun. A TTL hides that most of the time; this does not.
 //
 // Nothing is released while something that the service started still runs: it may
