@@ -90,7 +90,8 @@ type Config struct {
 	DiskTimeout time.Duration
 	// MaxKeys is the number of records at which this node, as leader, refuses new
 	// keys with [tenure.ErrQuota]. 0 derives the quota from the process's memory
-	// limit, and -1 disables it.
+	// limit, and -1 disables it. In an upgraded cluster the derived quota applies
+	// only after finalizing.
 	MaxKeys int
 
 	// HistoryBytes limits the ownership history that the node keeps in Dir. Zero is

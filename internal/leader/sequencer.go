@@ -54,6 +54,7 @@ type Sequencer struct {
 	cfg         Config
 	wake        chan struct{} // holds a token when there may be something to do
 	established atomic.Bool   // an entry of this leadership was applied
+	inherited   int           // records when the leadership was established
 
 	mu       sync.Mutex
 	over     bool       // nothing is taken any more
@@ -220,6 +221,7 @@ func (s *Sequencer) establish(ctx context.Context) bool {
 			return false
 		case o.Applied != nil:
 			s.sweep.led = s.cfg.Clock.Now()
+			s.inherited, _ = s.cfg.Machine.Len()
 			s.established.Store(true)
 			return true
 		}

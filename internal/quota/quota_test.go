@@ -22,7 +22,7 @@ func TestAdmit(t *testing.T) {
 		{"books/m/r1/x", 4195, 100, false},
 		{"books/m/r1/x", 4196, 100, true},
 	} {
-		if err := Admit(c.key, c.records, c.limit); errors.Is(err, tenure.ErrQuota) != c.refused {
+		if err := Admit(c.key, c.records, 0, c.limit); errors.Is(err, tenure.ErrQuota) != c.refused {
 			t.Errorf("%+v: %v", c, err)
 		}
 	}
