@@ -66,7 +66,7 @@ func IsFleetKey(key string) bool { return fleetKind(key) == "t/" || coordinates(
 func coordinates(key string) bool {
 	switch fleetKind(key) {
 	case "planner", "on-demand", "m/", "plan/", "move/", "bar/", "unserved/", "cordon/", "retired/",
-		"full/", "counts/", "weight/", "mean/", "unreachable/", "opening/", "trial/":
+		"full/", "counts/", "weight/", "mean/", "unreachable/", "opening/", "trial/", "opened/", "probation/":
 		return true
 	}
 	return false
