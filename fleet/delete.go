@@ -1,6 +1,7 @@
 package fleet
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -46,17 +47,33 @@ func (f *Fleet[T]) delete(ctx context.Context, q *query) error {
 			return err
 		}
 		if result != nil {
-			select {
-			case err = <-result:
-			case <-ctx.Done():
-				err = &tenure.UnavailableError{Key: f.keys.Tenant(q.tenant), MaybeApplied: true, Reason: "the deletion has not finished", Err: ctx.Err()}
-			}
-			if !errors.Is(err, errNotErased) {
+			if err := f.awaitDeletion(ctx, q.tenant, result); !errors.Is(err, errNotErased) {
 				return err
 			}
 		}
 		if err := f.await(ctx, q, changed); err != nil {
 			return err
+		}
+	}
+}
+
+// awaitDeletion returns the result of an attempt. If a request or Close hangs, it
+// returns errNotErased, so that another replica can delete the tenant.
+func (f *Fleet[T]) awaitDeletion(ctx context.Context, name string, result deletion) error {
+	for {
+		f.mu.Lock()
+		p, changed := f.openTenants[name], f.nextChange(name)
+		hangs := p != nil && p.deletion == result && p.abandoned
+		f.mu.Unlock()
+		if hangs {
+			return errNotErased
+		}
+		select {
+		case err := <-result:
+			return err
+		case <-changed:
+		case <-ctx.Done():
+			return &tenure.UnavailableError{Key: f.keys.Tenant(name), MaybeApplied: true, Reason: "the deletion has not finished", Err: ctx.Err()}
 		}
 	}
 }
@@ -92,7 +109,7 @@ func (f *Fleet[T]) startDelete(name string) (result deletion, changed <-chan str
 		f.giveUp(p, nil)
 		return p.deletion, f.nextChange(name), nil
 	}
-	mine, err := f.responsible(name, f.table.Eraser)
+	mine, err := f.responsible(name, f.eraser)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -107,14 +124,27 @@ func (f *Fleet[T]) startDelete(name string) (result deletion, changed <-chan str
 	return result, f.nextChange(name), nil
 }
 
+// eraser chooses the replica that deletes a tenant without an owner. A barred one
+// is the last resort, because the tenant may hang there. The caller holds the lock.
+func (f *Fleet[T]) eraser(name string) *state.Peer {
+	return cmp.Or(f.table.Nominee(name), f.table.Eraser(name))
+}
+
 // finishDelete erases a closed tenant, unless err says why it has no new lease.
 func (f *Fleet[T]) finishDelete(name string, result deletion, lease *holder.Lease, err error) error {
+	f.mu.Lock()
+	wanted := f.waiting[name].deletes > 0
+	f.mu.Unlock()
 	var refused *refusal
 	switch {
 	case errors.As(err, &refused):
 		result <- f.refused(name, refused)
 	case err != nil:
 		result <- errNotErased
+	case !wanted:
+		// The caller may have repeated the deletion elsewhere and reused the name.
+		// This epoch is newer than that data, so no seal would stop Erase.
+		err = f.release(name, lease)
 	default:
 		erased := f.erase(name, lease)
 		err = f.release(name, lease)

@@ -163,6 +163,56 @@ func TestDeleteFrozenErase(t *testing.T) {
 	})
 }
 
+// The first attempt reaches the cluster only after the deletion was repeated at
+// another replica and the name was reused.
+func TestDeleteGivenUpErasesNothingLater(t *testing.T) {
+	var v vault
+	inWorld(t, 2, 0, onDemand(fleet.Demand{Idle: time.Second}, v.configure), func(w *world, all []*replica) {
+		v.store(all[0], "old account")
+		time.Sleep(100 * time.Millisecond)
+		first := w.owner(all, "ann")
+		other := all[1-slices.Index(all, first)]
+		time.Sleep(2 * time.Second)
+		first.link.set(false)
+		ctx, cancel := context.WithTimeout(w.Context(), time.Second)
+		defer cancel()
+		if err := first.Delete(ctx, "ann"); !errors.Is(err, tenure.ErrUnavailable) {
+			t.Fatalf("got %v", err)
+		}
+		time.Sleep(holder.DefaultTTL)
+		w.must(other.remove("ann"))
+		v.store(other, "new account")
+		time.Sleep(2 * time.Second)
+		first.link.set(true)
+		time.Sleep(time.Minute)
+		v.expect(other, "new account")
+	})
+}
+
+func TestDeleteHangingTenant(t *testing.T) {
+	var v vault
+	inWorld(t, 2, 0, onDemand(fleet.Demand{}, v.configure, closeTakes(2*time.Minute)), func(w *world, all []*replica) {
+		v.store(all[0], "secret")
+		ctx, cancel := context.WithTimeout(w.Context(), time.Minute)
+		defer cancel()
+		if err := all[0].follow(func(at *replica) error { return at.Delete(ctx, "ann") }); err != nil || v.text != "" {
+			t.Errorf("error %v, data %q", err, v.text)
+		}
+		time.Sleep(2 * time.Minute)
+	})
+}
+
+func TestDeleteDuringOutage(t *testing.T) {
+	inWorld(t, 1, 0, onDemand(fleet.Demand{}, new(vault).configure), func(_ *world, all []*replica) {
+		all[0].link.set(false)
+		defer all[0].link.set(true)
+		began := time.Now()
+		if err := all[0].remove("ann"); !errors.Is(err, tenure.ErrUnavailable) || time.Since(began) > 31*time.Second {
+			t.Errorf("got %v after %v", err, time.Since(began))
+		}
+	})
+}
+
 func TestDeleteRefusals(t *testing.T) {
 	for want, setup := range map[string]func(*world){
 		"from the list":    asIs,

@@ -153,7 +153,7 @@ func (f *Fleet[T]) acquireSleeping(ctx context.Context, name string) (*holder.Le
 	switch {
 	case errors.Is(err, tenure.ErrHeld):
 		task.Sleep(ctx, collect) // the watch is about to name the winner
-	case err != nil && ctx.Err() == nil:
+	case err != nil && !errors.Is(ctx.Err(), context.Canceled):
 		err = &refusal{"the tenant's lease could not be acquired", err}
 	}
 	return lease, err
