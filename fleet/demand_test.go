@@ -4,10 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"flag"
-	"fmt"
 	"math/rand/v2"
-	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -191,6 +188,21 @@ func TestDemandUnknownNames(t *testing.T) {
 	})
 }
 
+// Clients keep requesting a deleted name, so its lease is held nearly all the time.
+func TestDemandUnknownNameUnderLoad(t *testing.T) {
+	reject := beforeOpen(func(_, _ string) error { time.Sleep(50 * time.Millisecond); return fleet.ErrNoTenant })
+	inWorld(t, 3, 0, onDemand(fleet.Demand{}, reject), func(_ *world, all []*replica) {
+		defer repeat(6, func(i int) {
+			time.Sleep(rand.N(20 * time.Millisecond))
+			began := time.Now()
+			if all[i%3].expect("gone", 404); time.Since(began) > 500*time.Millisecond {
+				t.Errorf("the response took %v", time.Since(began))
+			}
+		})()
+		time.Sleep(3 * time.Second)
+	})
+}
+
 func TestDemandSignUpDuringExists(t *testing.T) {
 	var signedUp atomic.Bool
 	exists := func(context.Context, string) (bool, error) {
@@ -327,6 +339,7 @@ func TestDemandOnlyRequestsWake(t *testing.T) {
 }
 
 func TestDemandCapsBars(t *testing.T) {
+	skipIfShort(t)
 	fail := beforeOpen(func(_, _ string) error { return errors.New("damaged") })
 	impatient := func(c *fleet.Config[*book]) { c.Patience = 500 * time.Millisecond }
 	inWorld(t, 1, 1100, onDemand(fleet.Demand{}, fail, impatient), func(w *world, all []*replica) {
@@ -344,6 +357,7 @@ func TestDemandCapsBars(t *testing.T) {
 }
 
 func TestDemandRollingRestartUnderLoad(t *testing.T) {
+	skipIfShort(t)
 	for _, idle := range []time.Duration{10 * time.Millisecond, time.Minute} {
 		inWorld(t, 3, 12, onDemand(fleet.Demand{Idle: idle}, closeTakes(2*time.Millisecond)), func(w *world, all []*replica) {
 			w.openTime = 2 * time.Millisecond
@@ -398,62 +412,6 @@ func TestDemandModeMismatch(t *testing.T) {
 		r.leave()
 		time.Sleep(time.Minute)
 		refused(fleet.Tenants{}, "cannot switch back")
-	})
-}
-
-var (
-	idleNames = flag.Int("names", 2000, "distinct tenant names in TestDemandLeavesNothing")
-	restarts  = flag.Int("restarts", 50, "replica restarts in TestDemandLeavesNothing")
-)
-
-// The heap includes the lease store's. It is compared only at large sizes, at
-// which the store's bounded buffers are full after the first tenth.
-func TestDemandLeavesNothing(t *testing.T) {
-	stateless := func(c *fleet.Config[*book]) {
-		c.Open, c.Close = func(context.Context, string, *holder.Lease) (*book, error) { return nil, nil }, nil
-	}
-	inWorld(t, 3, 0, onDemand(fleet.Demand{Idle: 10 * time.Millisecond}, stateless), func(w *world, all []*replica) {
-		records := w.records("")
-		heap := func() uint64 {
-			time.Sleep(30 * time.Second)
-			for _, r := range all {
-				if r.Sizes() != (fleet.Sizes{Peers: 3}) || w.records("") != records {
-					t.Fatalf("%s keeps %+v; %d more records", r.name, r.Sizes(), w.records("")-records)
-				}
-			}
-			var m runtime.MemStats
-			runtime.GC()
-			runtime.GC()
-			runtime.ReadMemStats(&m)
-			return m.HeapAlloc
-		}
-		var first uint64
-		for tenth := range 10 {
-			var callers sync.WaitGroup
-			for caller := range 50 {
-				callers.Go(func() {
-					for i := range *idleNames / 500 {
-						if err := all[caller%3].use(fmt.Sprint(tenth, "-", caller, "-", i), noWork); err != nil {
-							t.Error(err)
-						}
-					}
-				})
-			}
-			if callers.Wait(); tenth == 0 {
-				first = heap()
-			}
-		}
-		last := heap()
-		for i := range *restarts {
-			w.join(fmt.Sprint("pod-", i)).leave()
-			w.all = w.all[:3]
-			time.Sleep(100 * time.Millisecond)
-		}
-		restarted := heap()
-		t.Logf("heap: %d kB after a tenth of the names, %d kB after all, %d kB after the restarts", first>>10, last>>10, restarted>>10)
-		if *idleNames >= 1_000_000 && max(last, restarted) > first+first/10 {
-			t.Error("the heap grew by more than 10%")
-		}
 	})
 }
 

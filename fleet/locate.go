@@ -188,7 +188,9 @@ func (f *Fleet[T]) responsible(name string, choose func(tenant string) *state.Pe
 	}
 	switch {
 	case known && t.Served() && t.Owner.Owner != f.me && !t.Taker.Runs() && (coming == nil || !coming.ready): // also during Warm
-		return false, elsewhere(name, t.Owner)
+		err := elsewhere(name, t.Owner)
+		err.decides = f.table.OnDemand
+		return false, err
 	case coming != nil || known || f.table.OnDemand && f.openTenants[name] != nil && !f.openTenants[name].abandoned:
 		return false, nil
 	case !state.IsTenant(name):
@@ -204,7 +206,7 @@ func (f *Fleet[T]) responsible(name string, choose func(tenant string) *state.Pe
 		return p != nil, nil
 	}
 	err := elsewhere(name, p)
-	err.isNew = true
+	err.isNew, err.decides = true, true
 	return false, err
 }
 

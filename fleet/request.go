@@ -23,10 +23,11 @@ type ElsewhereError struct {
 	Tenant string
 	Owner  Owner
 
-	isNew  bool            // nobody is known to serve it: the owner is who should
-	gone   context.Context // the peer's
-	id     string          // the peer's owner
-	advert link.Advert
+	isNew   bool            // nobody is known to serve it: the owner is who should
+	decides bool            // its ErrNoTenant comes from Exists or Open, and not from a stale table
+	gone    context.Context // the peer's
+	id      string          // the peer's owner
+	advert  link.Advert
 }
 
 // elsewhere is for a peer that runs.

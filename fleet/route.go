@@ -71,7 +71,7 @@ func (f *Fleet[T]) Route(ctx context.Context, c Call[T]) (Outcome, error) {
 		}
 		f.metrics.Forwarded()
 		outcome, err = c.Forward(ctx, Hop{Owner: to.Owner, to: to, local: &f.peers.local})
-		if outcome == Done || outcome == NotExecuted && to.isNew && errors.Is(err, ErrNoTenant) { // no replica knows better
+		if outcome == Done || outcome == NotExecuted && to.decides && errors.Is(err, ErrNoTenant) { // no replica knows better
 			return outcome, err
 		}
 		if ctx.Err() == nil {
