@@ -2,7 +2,9 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"net"
 	"strconv"
 	"strings"
 	"time"
@@ -37,7 +39,7 @@ or wait for the old cluster's largest TTL.
 			return nil
 		})
 		return p.asks(func(ctx context.Context, client *httpapi.Client) error {
-			result, err := client.Init(ctx)
+			result, err := initWhenListening(ctx, client)
 			switch {
 			case err != nil:
 				return err
@@ -47,6 +49,25 @@ or wait for the old cluster's largest TTL.
 			return c.did(result, "cluster %s already exists; nothing changed", result.ClusterID)
 		})
 	},
+}
+
+// initWhenListening retries while it cannot connect, because the nodes may still be starting.
+func initWhenListening(ctx context.Context, client *httpapi.Client) (httpapi.InitResponse, error) {
+	const pause = 200 * time.Millisecond
+	deadline, _ := ctx.Deadline()
+	for {
+		result, err := client.Init(ctx)
+		var network *net.OpError
+		// Stop before the deadline, which would replace the cause.
+		if !errors.As(err, &network) || network.Op != "dial" || time.Until(deadline) < 2*pause {
+			return result, err
+		}
+		select {
+		case <-time.After(pause):
+		case <-ctx.Done():
+			return result, err
+		}
+	}
 }
 
 // bootstrapFlags declares the flags of serve that control when a cluster may start.
