@@ -376,7 +376,7 @@ func (h *Holder) take(ctx context.Context, a *acquisition, g tenure.Grant, sentA
 	if r := g.Record; r.Key != a.key || r.Owner != h.owner || !r.Held || tenure.ValidateEpoch(r.Epoch) != nil {
 		a.attempts.unknown = true
 		h.fail(a, &tenure.LostError{Key: a.key, Owner: h.owner, RequestID: a.id, Record: r,
-			Reason: fmt.Sprintf("the acquire was answered for key %q, owner %q, epoch %d, held %t", r.Key, r.Owner, r.Epoch, r.Held)})
+			Reason: fmt.Sprintf("the response to the acquire has key %q, owner %q, epoch %d, held %t", r.Key, r.Owner, r.Epoch, r.Held)})
 		return
 	}
 	a.epoch = g.Record.Epoch

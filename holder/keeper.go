@@ -121,7 +121,7 @@ func (l *Lease) unserved(now time.Duration) string {
 	case l.forgottenUntil != 0 && now >= l.forgottenUntil:
 		return "it was to be forgotten, and neither a forget nor a release followed within a TTL"
 	case l.untriedUntil != 0 && now >= l.untriedUntil:
-		return "nobody used it for a TTL after it was resumed"
+		return "it was unused for a TTL after it was resumed"
 	}
 	return ""
 }

@@ -129,7 +129,7 @@ func (h *Holder) tellRelease(ctx context.Context, l *Lease, quiet chan struct{},
 func (l *Lease) unreleased(err error) error {
 	var u *tenure.UnavailableError
 	if errors.As(err, &u) && !u.MaybeApplied {
-		return fmt.Errorf("%w; epoch %d of %s was not released, so nobody else gets the key before its TTL, %v, has passed",
+		return fmt.Errorf("%w; epoch %d of %s was not released, so no other owner gets the key before its TTL, %v, has passed",
 			err, l.epoch, l.holder.owner, l.TTL())
 	}
 	return fmt.Errorf("%w; epoch %d of %s may be released, and the key may have another owner; otherwise the key is free when its TTL, %v, has passed",

@@ -104,7 +104,7 @@ func TestReleaseOfUnknownOutcome(t *testing.T) {
 			for range 2 {
 				err := <-errs
 				var u *tenure.UnavailableError
-				if !errors.As(err, &u) || u.MaybeApplied != maybe || strings.Contains(err.Error(), "nobody else gets the key") == maybe {
+				if !errors.As(err, &u) || u.MaybeApplied != maybe || strings.Contains(err.Error(), "no other owner gets the key") == maybe {
 					t.Errorf("maybe applied is %v, told: %v", maybe, err)
 				}
 			}

@@ -167,7 +167,7 @@ func (l *Lease) named(r tenure.Record) bool {
 // another.
 func (l *Lease) misnamed(r tenure.Record) error {
 	return &tenure.LostError{Key: l.key, Owner: l.holder.owner, Epoch: l.epoch, Record: r,
-		Reason: fmt.Sprintf("the store answered for key %q, owner %q, epoch %d, held %t", r.Key, r.Owner, r.Epoch, r.Held)}
+		Reason: fmt.Sprintf("the response to the renewal has key %q, owner %q, epoch %d, held %t", r.Key, r.Owner, r.Epoch, r.Held)}
 }
 
 // logTrouble tells when the store stops or starts to answer renewals.

@@ -226,7 +226,7 @@ func InspectBackup(backup io.ReadSeeker) (BackupInfo, error) {
 // its snapshot.
 func openBackup(backup io.ReadSeeker) (info BackupInfo, snapshot io.Reader, err error) {
 	damaged := func(format string, args ...any) (BackupInfo, io.Reader, error) {
-		return BackupInfo{}, nil, fmt.Errorf("this is no whole backup: "+format, args...)
+		return BackupInfo{}, nil, fmt.Errorf("invalid backup: "+format, args...)
 	}
 	end, err := backup.Seek(0, io.SeekEnd)
 	if err != nil {
@@ -357,7 +357,7 @@ func Restore(ctx context.Context, backup io.ReadSeeker, cfg RestoreConfig) (Rest
 		out.EpochBase = max(out.EpochBase, min(max(cfg.EpochAbove, info.HighestEpoch), tenure.MaxEpoch)+unwrittenEpochs)
 	case cfg.Now.Before(info.TakenAt) || out.EpochBase <= info.HighestEpoch:
 		return Restored{}, &tenure.InvalidError{Field: "epoch_above", Value: "0",
-			Bound: fmt.Sprintf("the highest epoch that any store of the service's data holds: this host's clock says %s, which is behind the backup, taken at %s with epochs up to %d, so it can't tell what was granted since",
+			Bound: fmt.Sprintf("the highest epoch that any store of the service's data holds: this host's clock says %s, which is behind the backup, taken at %s with epochs up to %d, so it gives no upper limit for later epochs",
 				cfg.Now.UTC().Format(time.RFC3339), info.TakenAt.Format(time.RFC3339), info.HighestEpoch)}
 	}
 	state, err := old.Ended(out.EpochBase, out.ClusterID, out.Window)

@@ -34,7 +34,7 @@ func AppendLeaseRequest(dst []byte, commands []fsm.Command, waits []time.Duratio
 	out := binary.AppendUvarint(slices.Grow(dst, len(entry)+binary.MaxVarintLen32), uint64(len(entry)))
 	out = appendWaits(append(out, entry...), waits)
 	if size := len(out) - start; size > MaxRequest {
-		return dst, &NotSent{Err: fmt.Errorf("%w: %d commands of %d bytes, at most %d are allowed: send fewer at once",
+		return dst, &NotSent{Err: fmt.Errorf("%w: %d commands of %d bytes, at most %d are allowed: send smaller batches",
 			ErrOverload, len(commands), size, MaxRequest)}
 	}
 	return out, nil

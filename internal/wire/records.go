@@ -127,7 +127,7 @@ func (c *cursor) record(head byte, r *tenure.Record) {
 			return
 		}
 		if r.Key = r.Key[:same] + string(rest); !utf8.ValidString(r.Key) {
-			c.fail("a key that is no UTF-8")
+			c.fail("a key that is not valid UTF-8")
 		}
 	}
 	if head&sameOwner == 0 {
