@@ -62,9 +62,11 @@ func (h *Holder) settle(batch []*Lease, results []tenure.Result, sentAt time.Dur
 	now := h.clock.Now()
 	var failed, resumed int
 	var lastErr error
+	responded := false
 	again := make(map[int]time.Duration) // by number of failures: what fails together is retried together
 	for i, l := range batch {
 		result := resultAt(results, i)
+		responded = responded || result.Err == nil || errors.Is(result.Err, tenure.ErrLost)
 		if h.settleOne(l, result, sentAt, now) {
 			resumed++
 		}
@@ -83,7 +85,9 @@ func (h *Holder) settle(batch []*Lease, results []tenure.Result, sentAt time.Dur
 	}
 	h.calls--
 	h.nudge()
-	h.logTrouble(failed, lastErr)
+	if failed > 0 || responded {
+		h.logTrouble(failed, lastErr)
+	}
 	if resumed > 0 {
 		h.log.Info("resumed leases", "leases", resumed)
 	}
