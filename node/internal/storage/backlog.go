@@ -16,7 +16,7 @@ import (
 // disks, one after the other. What makes it safe to answer Raft at once is that
 // nothing is committed by the leader alone: with two or more voters it takes the
 // answer of another one, and the transport holds each answer back until the
-// leader's own disk has what it is about (see [Guarded.AwaitStored]). docs/raft.md
+// leader's own disk has what it is about (see [Guarded.AwaitStored]). docs/design/raft.md
 // has the argument, and what is therefore never put here.
 type backlog struct {
 	log guardedLog
