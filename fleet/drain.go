@@ -27,10 +27,8 @@ func (f *Fleet[T]) Drain(ctx context.Context) error {
 	for least, fell := math.MaxInt, time.Now(); ; {
 		f.mu.Lock()
 		left, changed, opens := len(f.taking)+len(f.openTenants), f.nextChange(""), f.opens
-		for _, free := range f.expiring {
-			if !time.Now().Before(free) { // nothing more can be done for it here
-				left--
-			}
+		if len(f.expiring) >= left && f.allExpired() { // nothing more can be done for them here
+			left = 0
 		}
 		alone := !f.table.AnyTarget(f.me)
 		f.mu.Unlock()
@@ -58,6 +56,18 @@ func (f *Fleet[T]) Drain(ctx context.Context) error {
 			return fmt.Errorf("drain: %d tenants are still on this replica: %w", left, ctx.Err())
 		}
 	}
+}
+
+// allExpired reports whether every lease that could not be released has expired.
+// The caller holds the lock.
+func (f *Fleet[T]) allExpired() bool {
+	now := time.Now()
+	for _, free := range f.expiring {
+		if now.Before(free) {
+			return false
+		}
+	}
+	return true
 }
 
 // leave tells the others that this replica leaves. It doesn't wait. From now on

@@ -106,8 +106,8 @@ func Join[T any](ctx context.Context, cfg Config[T]) (*Fleet[T], error) {
 	f.drained, f.markDrained = context.WithCancel(f.life)
 	f.initPeers()
 	f.work = &task.Group{Life: f.life, TTL: cfg.TTL, Patience: cfg.Patience}
-	f.openers = &task.Pool{Group: f.work, Size: 4 * mostOpening, Stall: cfg.Patience}
-	f.closers = &task.Pool{Group: f.work, Size: maxClosing, Stall: cfg.Patience / 50}
+	f.openers = &task.Pool{Group: f.work, Size: 4 * mostOpening, Stall: cfg.Patience, Shared: &f.mu}
+	f.closers = &task.Pool{Group: f.work, Size: maxClosing, Stall: cfg.Patience / 50, Shared: &f.mu}
 	f.tenantLog = &task.SummaryLog{Group: f.work, Logger: cfg.Logger}
 	f.planner = planner.New(planner.Config{
 		Store: cfg.Cluster, Holder: f.holder, Table: f.table, Mu: &f.mu, Work: f.work, Logger: cfg.Logger,

@@ -138,6 +138,9 @@ func (f *Fleet[T]) awaitRequests(p *tenancy[T], to *state.Peer, quiet <-chan str
 			return true
 		case <-changed:
 		case <-check.C:
+			if _, busy := p.requests.activity(); !busy {
+				return true // the tick came while this waited for the lock
+			}
 			f.relieve(p, time.Since(began))
 		}
 	}

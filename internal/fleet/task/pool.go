@@ -8,9 +8,10 @@ import (
 // A Pool runs jobs in order on a limited number of goroutines, so that an event
 // that affects every tenant does not cost a stack for each.
 type Pool struct {
-	Group *Group
-	Size  int
-	Stall time.Duration // a job that runs longer no longer counts toward Size
+	Group  *Group
+	Size   int
+	Stall  time.Duration // a job that runs longer no longer counts toward Size
+	Shared sync.Locker   // the lock that the jobs compete for
 
 	mu      sync.Mutex
 	workers int
@@ -25,16 +26,16 @@ func (p *Pool) Go(job func()) {
 	if p.workers < p.Size {
 		p.workers++
 		p.Group.Add(1)
-		go p.work()
+		go func() { p.work(p.next()) }()
 	}
 }
 
 // work runs jobs until none is left, or until one stalls. The timer's goroutine
 // then inherits the worker's place and its count in the group.
-func (p *Pool) work() {
-	for job := p.next(); job != nil; job = p.next() {
+func (p *Pool) work(job func()) {
+	for ; job != nil; job = p.next() {
 		p.Group.Add(1)
-		replace := time.AfterFunc(p.Stall, p.work)
+		replace := time.AfterFunc(p.Stall, p.replace)
 		job()
 		replaced := !replace.Stop()
 		if p.Group.Done(); replaced {
@@ -42,6 +43,15 @@ func (p *Pool) work() {
 		}
 	}
 	p.Group.Done()
+}
+
+// replace takes over from a stalled worker. It queues for the shared lock first:
+// if jobs stall on that lock, each added job would make the others stall longer.
+func (p *Pool) replace() {
+	p.Shared.Lock()
+	job := p.next()
+	p.Shared.Unlock()
+	p.work(job)
 }
 
 func (p *Pool) next() (job func()) {
