@@ -131,7 +131,13 @@ func Join[T any](ctx context.Context, cfg Config[T]) (*Fleet[T], error) {
 		err = f.startServing(ctx)
 	}
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("join fleet %s as replica %q: %w", cfg.Name, cfg.Replica, err), f.Close())
+		closeErr := f.Close()
+		if ctx.Err() != nil && len(announced) > 0 {
+			if cause := <-announced; cause != nil {
+				err = fmt.Errorf("%w; last attempt: %v", err, cause) // not wrapped: Close cancelled it
+			}
+		}
+		return nil, errors.Join(fmt.Errorf("join fleet %s as replica %q: %w", cfg.Name, cfg.Replica, err), closeErr)
 	}
 	f.checkAddr()
 	return f, nil

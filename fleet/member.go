@@ -21,7 +21,7 @@ func (f *Fleet[T]) announce(announced chan<- error) {
 	var before *holder.Lease
 	for f.life.Err() == nil {
 		lease, err := f.holder.AcquireWait(f.life, f.memberKey(), options)
-		if errors.Is(err, tenure.ErrStopped) {
+		if errors.Is(err, tenure.ErrStopped) || err != nil && f.life.Err() != nil {
 			tell(announced, err)
 			return
 		}
