@@ -130,6 +130,7 @@ func resumedIsOpenedAnew(t *testing.T) {
 // Goal: tenants that wait to be opened, where many are, are not opened any more once their
 // replica leaves, or has lost them.
 func openedInVain(t *testing.T) {
+	skipIfShort(t)
 	var leaves atomic.Bool
 	var vain atomic.Int64
 	inWorld(t, 2, 1000, func(w *world) {
@@ -513,6 +514,7 @@ func (c farCluster) Acquire(ctx context.Context, req tenure.AcquireRequest) []te
 
 // Goal: a planner that retires many tenants at once does not keep the others waiting.
 func manyAreRetired(t *testing.T) {
+	skipIfShort(t)
 	inWorld(t, 2, 1000, func(w *world) {
 		w.change = func(c *fleet.Config[*book]) { c.Cluster = farCluster{c.Cluster} }
 	}, func(w *world, _ []*replica) {

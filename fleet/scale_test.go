@@ -19,6 +19,7 @@ import (
 
 // A plan reads every tenant, so a drain is linear only if it needs few plans.
 func TestDrainPlansRarely(t *testing.T) {
+	skipIfShort(t)
 	var log logBuffer
 	inWorld(t, 2, 2000, func(w *world) {
 		w.change = func(c *fleet.Config[*book]) {
@@ -37,6 +38,7 @@ func TestDrainPlansRarely(t *testing.T) {
 }
 
 func TestDrainKeepsPaceWithOpen(t *testing.T) {
+	skipIfShort(t)
 	inWorld(t, 1, 500, asIs, func(w *world, all []*replica) {
 		w.openTime = time.Second
 		w.join("r2")

@@ -353,6 +353,7 @@ func heavyTenants(t *testing.T) {
 
 // Goal: one list that lacks a tenant changes nothing, however heavy that is.
 func heavyIsMissing(t *testing.T) {
+	skipIfShort(t)
 	var lacks atomic.Bool
 	inWorld(t, 2, 11, func(w *world) {
 		w.change = func(c *fleet.Config[*book]) {

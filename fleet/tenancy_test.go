@@ -87,6 +87,7 @@ func brokenTenants(t *testing.T) {
 // one has heard that it is served; also not the one that plans, nor one that
 // serves it before the watch has told of it.
 func ownerIsBehind(t *testing.T) {
+	skipIfShort(t)
 	inWorld(t, 2, 10, asIs, func(w *world, all []*replica) {
 		if all[0].plans() {
 			slices.Reverse(all)
