@@ -33,6 +33,7 @@ func (n network) RoundTrip(req *http.Request) (*http.Response, error) {
 }
 
 func TestUnreachableReplica(t *testing.T) {
+	skipIfShort(t)
 	deaf := func(_, to string) bool { return to == "r1" }
 	for name, c := range map[string]struct {
 		replicas       int
@@ -117,6 +118,7 @@ func (p *poison) hook(w *world, restartAfter time.Duration) func(*fleet.Config[*
 }
 
 func TestQuarantine(t *testing.T) {
+	skipIfShort(t)
 	for name, c := range map[string]struct {
 		replicas int
 		restart  time.Duration
@@ -145,7 +147,7 @@ func TestQuarantine(t *testing.T) {
 				expect(5)
 				p.cured.Store(true)
 				w.must(fleet.Unquarantine(w.Context(), w.store, "books", w.names[0]))
-				if time.Sleep(5 * time.Second); w.total() != 12 || w.records("trial/") != 0 {
+				if time.Sleep(20 * time.Second); w.total() != 12 || w.records("trial/") != 0 {
 					t.Errorf("%d open, %d trial keys", w.total(), w.records("trial/"))
 				}
 			})
@@ -206,6 +208,7 @@ func TestCallsBetweenTenantsInADrain(t *testing.T) {
 }
 
 func TestStreamsCostADrainOneGracePeriod(t *testing.T) {
+	skipIfShort(t)
 	inWorld(t, 1, 400, asIs, func(w *world, all []*replica) {
 		for _, name := range w.names {
 			all[0].occupy(name)

@@ -29,7 +29,7 @@ func (f *Fleet[T]) open(name string, lease *holder.Lease) error {
 		makeRoom()
 		return f.release(name, lease)
 	}
-	done, err := f.watchForCrash(name, makeRoom)
+	done, err := f.watchOpen(name, lease, makeRoom)
 	if err != nil || !wanted() {
 		if makeRoom(); err == nil {
 			done(false)

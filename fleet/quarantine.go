@@ -25,8 +25,8 @@ func Unquarantine(ctx context.Context, c Cluster, fleet, tenant string) error {
 	if s.Crashes < state.QuarantineAfter {
 		return nil
 	}
-	probation := state.Note{Store: c, Fleet: fleet, Key: t.Trial("operator/0", tenant, state.QuarantineAfter-1, time.Now())}
-	if err := probation.Write(ctx); err != nil {
+	released := state.Note{Store: c, Fleet: fleet, Key: t.Trial(state.Operator, tenant, state.QuarantineAfter-1, time.Now())}
+	if err := released.Write(ctx); err != nil {
 		return err
 	}
 	return s.Clear(ctx, c, fleet)
@@ -41,9 +41,11 @@ type crashWatch struct {
 	suspect chan struct{} // holds a token while a suspect tenant is on trial
 
 	// The fleet's lock guards the rest.
-	calls   int           // of Open and Warm that are running
-	written chan struct{} // closed once the opening key is written; nil without a key
-	keys    int           // opening keys so far
+	calls    int           // of Open and Warm that are running
+	written  chan struct{} // closed once the opening key is written; nil without a key
+	keys     int           // opening keys so far
+	round    time.Time     // when the first group of suspects opened
+	suspects int           // assigned to groups in this round
 }
 
 // quarantineError returns nil unless the tenant is quarantined. The caller holds the lock.
@@ -109,16 +111,23 @@ func (f *Fleet[T]) awaitTurn(crashes int) (end func()) {
 // writeTrial writes a trial key. One that would start a quarantine is a mark,
 // because it must last for hours.
 func (f *Fleet[T]) writeTrial(name string, number int) (remove func(context.Context) error) {
-	ctx, cancel := context.WithTimeout(f.leaving, evidenceWait)
-	defer cancel()
 	key := f.keys.Trial(f.me, name, number, time.Now())
 	if number < state.QuarantineAfter {
-		note := &state.Note{Store: f.cfg.Cluster, Fleet: f.cfg.Name, Key: key}
-		_ = note.Write(ctx) // see evidenceWait
-		return note.Remove
+		return f.writeNote(key)
 	}
+	ctx, cancel := context.WithTimeout(f.leaving, evidenceWait)
+	defer cancel()
 	_ = state.Mark(ctx, f.cfg.Cluster, f.cfg.Name, key) // see evidenceWait
 	return func(ctx context.Context) error { return state.Unmark(ctx, f.cfg.Cluster, f.cfg.Name, key) }
+}
+
+// writeNote writes a key that outlives a crash for some minutes.
+func (f *Fleet[T]) writeNote(key string) (remove func(context.Context) error) {
+	ctx, cancel := context.WithTimeout(f.leaving, evidenceWait)
+	defer cancel()
+	note := &state.Note{Store: f.cfg.Cluster, Fleet: f.cfg.Name, Key: key}
+	_ = note.Write(ctx) // see evidenceWait
+	return note.Remove
 }
 
 // beginOpening makes sure that this replica has an opening key until end is called.
@@ -129,8 +138,8 @@ func (f *Fleet[T]) beginOpening() (end func()) {
 	if w.calls++; written == nil {
 		written = make(chan struct{})
 		w.written, w.keys = written, w.keys+1
-		key := f.keys.Opening(f.me, w.keys)
-		f.work.Go(func() { f.holdOpening(key, written) })
+		n := w.keys
+		f.work.Go(func() { f.holdOpening(n, written) })
 	}
 	f.mu.Unlock()
 	<-written
@@ -142,8 +151,8 @@ func (f *Fleet[T]) beginOpening() (end func()) {
 }
 
 // holdOpening keeps an opening key until it finds no call running.
-func (f *Fleet[T]) holdOpening(key string, written chan<- struct{}) {
-	note := state.Note{Store: f.cfg.Cluster, Fleet: f.cfg.Name, Key: key}
+func (f *Fleet[T]) holdOpening(n int, written chan<- struct{}) {
+	note := state.Note{Store: f.cfg.Cluster, Fleet: f.cfg.Name, Key: f.keys.Opening(f.me, n)}
 	proceed := sync.OnceFunc(func() { close(written) })
 	for needed := true; needed; {
 		ctx, cancel := context.WithTimeout(f.life, evidenceWait)
@@ -157,6 +166,7 @@ func (f *Fleet[T]) holdOpening(key string, written chan<- struct{}) {
 		}
 		f.mu.Unlock()
 	}
+	f.noteOpened(n)
 	f.insist(note.Remove)
 }
 

@@ -51,7 +51,11 @@ func (t *Table) Nominee(tenant string) *Peer {
 	if n := t.Lookup(tenant); n != nil {
 		barred = n.Barred
 	}
-	if p := t.first(tenant, func(p *Peer) bool { return !p.Full && !slices.Contains(barred, p) }); p != nil {
+	able := func(p *Peer) bool { return !p.Full && !slices.Contains(barred, p) }
+	if p := t.first(tenant, func(p *Peer) bool { return able(p) && !t.diedWith(p, tenant) }); p != nil {
+		return p
+	}
+	if p := t.first(tenant, able); p != nil {
 		return p
 	}
 	return t.first(tenant, func(p *Peer) bool { return !slices.Contains(barred, p) })
@@ -117,7 +121,11 @@ func (t *Table) OrphansFor(owner string, now time.Time) (mine []*Tenant) {
 	s.Tenants = make([]placement.Tenant, len(list))
 	for i, n := range list {
 		s.Tenants[i] = placement.Tenant{Hash: placement.Hash(n.Name), Weight: weights.of(n), At: -1}
-		for _, p := range n.Barred {
+		avoid := n.Barred
+		if !s.RoundUp {
+			avoid = t.avoided(n, peers)
+		}
+		for _, p := range avoid {
 			if number, ok := numbers[p]; ok {
 				s.Tenants[i].Barred = append(s.Tenants[i].Barred, number)
 			}

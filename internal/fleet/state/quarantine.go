@@ -44,28 +44,47 @@ type trial struct {
 	began  time.Time
 }
 
-func (t *Table) putOpening(rest string, r tenure.Record) {
-	if delete(t.openings, r.Key); r.Held {
-		t.openings[r.Key], _ = cutOwner(rest)
+// Operator is the owner in the trial key that replaces a released quarantine.
+const Operator = "operator/0"
+
+type ownerByKey map[string]string
+
+func (m ownerByKey) put(rest string, r tenure.Record) {
+	if delete(m, r.Key); r.Held {
+		m[r.Key], _ = cutOwner(rest)
 	}
 }
 
-func (t *Table) putTrial(rest string, r tenure.Record) *Tenant {
+type trialsByTenant map[string][]trial
+
+func (m trialsByTenant) put(name string, t trial, held bool) {
+	trials := slices.DeleteFunc(m[name], func(old trial) bool { return old.Key == t.Key })
+	if held {
+		trials = append(trials, t)
+	}
+	if m[name] = trials; len(trials) == 0 {
+		delete(m, name)
+	}
+}
+
+// parseTrial parses a trial or probation key.
+func parseTrial(rest string, r tenure.Record) (tenant string, t trial, ok bool) {
 	owner, rest := cutOwner(rest)
 	var number int
 	var began int64
 	parts := strings.SplitN(rest, "/", 3)
 	if _, err := fmt.Sscanf(rest, "%d/%d/", &number, &began); err != nil || len(parts) < 3 {
+		return "", trial{}, false
+	}
+	return parts[2], trial{tenure.Tenure{Key: r.Key, Epoch: r.Epoch}, owner, number, time.UnixMilli(began)}, true
+}
+
+func (t *Table) putTrial(rest string, r tenure.Record) *Tenant {
+	name, trial, ok := parseTrial(rest, r)
+	if !ok {
 		return nil
 	}
-	name := parts[2]
-	trials := slices.DeleteFunc(t.trials[name], func(old trial) bool { return old.Key == r.Key })
-	if r.Held {
-		trials = append(trials, trial{tenure.Tenure{Key: r.Key, Epoch: r.Epoch}, owner, number, time.UnixMilli(began)})
-	}
-	if t.trials[name] = trials; len(trials) == 0 {
-		delete(t.trials, name)
-	}
+	t.trials.put(name, trial, r.Held)
 	return t.Tenant(name)
 }
 
@@ -81,9 +100,10 @@ func (t *Table) CrashedOpening() bool {
 
 // A Suspicion is the evidence against a tenant.
 type Suspicion struct {
-	Crashes int       // consecutive trials in which a replica died
-	Until   time.Time // the end of the quarantine; zero below QuarantineAfter crashes
-	Keys    []tenure.Tenure
+	Crashes  int       // consecutive trials in which a replica died
+	Until    time.Time // the end of the quarantine; zero below QuarantineAfter crashes
+	Released bool      // an operator has ended its quarantine
+	Keys     []tenure.Tenure
 }
 
 // Suspicion returns the evidence against a tenant.
@@ -93,6 +113,7 @@ func (t *Table) Suspicion(name string) (s Suspicion) {
 			continue
 		}
 		s.Keys = append(s.Keys, trial.Tenure)
+		s.Released = s.Released || trial.owner == Operator
 		if s.Crashes = max(s.Crashes, trial.number); s.Crashes == trial.number && s.Crashes >= QuarantineAfter {
 			s.Until = trial.began.Add(min(firstQuarantine<<(2*min(s.Crashes-QuarantineAfter, 8)), maxQuarantine))
 		}

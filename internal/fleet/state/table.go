@@ -31,8 +31,11 @@ type Table struct {
 	announced      time.Time            // when one last said that it runs, or that it doesn't
 	given          time.Time            // when a tenant that was free last went to somebody
 	crashes        map[string]crashes   // by replica
-	openings       map[string]string    // owner by key
-	trials         map[string][]trial   // by tenant
+	openings       ownerByKey
+	opened         ownerByKey
+	trials         trialsByTenant
+	probations     trialsByTenant
+	cohorts        map[cohort]int // sizes
 	reports        map[report]struct{}
 	unreachable    map[string]bool // by owner
 }
@@ -42,7 +45,8 @@ func NewTable(name string) *Table {
 	return &Table{
 		Keys: Keys(name), weights: make(publishedWeights), peers: make(map[string]*Peer), cordons: make(map[string]uint64),
 		orphans: make(map[*Tenant]struct{}), crashes: make(map[string]crashes),
-		openings: make(map[string]string), trials: make(map[string][]trial), reports: make(map[report]struct{}),
+		openings: make(ownerByKey), opened: make(ownerByKey), trials: make(trialsByTenant), probations: make(trialsByTenant),
+		cohorts: make(map[cohort]int), reports: make(map[report]struct{}),
 	}
 }
 
@@ -164,7 +168,11 @@ func (t *Table) Put(r tenure.Record, now time.Time) *Tenant {
 	case "weight", "mean":
 		t.weights.put(kind, rest, r, now)
 	case "opening":
-		t.putOpening(rest, r)
+		t.openings.put(rest, r)
+	case "opened":
+		t.opened.put(rest, r)
+	case "probation":
+		return t.putProbation(rest, r)
 	case "trial":
 		return t.putTrial(rest, r)
 	case "unreachable":

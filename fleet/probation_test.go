@@ -1,0 +1,123 @@
+package fleet_test
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"example.com/tenure/fleet"
+)
+
+func (w *world) named(name string) *replica {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.replicas[name+":80"]
+}
+
+// crash kills a replica and restarts it after a pause.
+func (w *world) crash(name string, pause time.Duration) {
+	r := w.named(name)
+	r.kill()
+	go r.Close()
+	time.Sleep(pause)
+	w.join(name)
+}
+
+func (w *world) quarantinedNames() (names []string) {
+	s, err := fleet.ReadStatus(w.Context(), w.store, "books")
+	w.must(err)
+	for _, q := range s.Quarantined {
+		names = append(names, q.Tenant)
+	}
+	return names
+}
+
+func TestQuarantineOfCrashesAfterOpen(t *testing.T) {
+	skipIfShort(t)
+	for name, c := range map[string]struct {
+		replicas       int
+		after, restart time.Duration
+		inRequest      bool
+	}{
+		"background":       {replicas: 3, after: 10 * time.Second, restart: 2 * time.Second},
+		"all replicas die": {replicas: 1, after: 3 * time.Second, restart: 20 * time.Second},
+		"request":          {replicas: 3, after: 50 * time.Millisecond, restart: 30 * time.Second, inRequest: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var crashes atomic.Int32
+			var cured atomic.Bool
+			var pending sync.WaitGroup
+			inWorld(t, c.replicas, 20, func(w *world) {
+				w.hangs, w.change = true, beforeOpen(func(name, tenant string) error {
+					if tenant != w.names[0] || cured.Load() {
+						return nil
+					}
+					crash := func(context.Context, *book) error {
+						crashes.Add(1)
+						pending.Go(func() { w.crash(name, c.restart) })
+						return nil
+					}
+					pending.Go(func() {
+						if time.Sleep(c.after); c.inRequest {
+							_ = w.named(name).Do(w.Context(), tenant, crash)
+						} else {
+							_ = crash(w.Context(), nil)
+						}
+					})
+					return nil
+				})
+			}, func(w *world, _ []*replica) {
+				defer pending.Wait()
+				defer cured.Store(true)
+				for start := time.Now(); len(w.quarantinedNames()) == 0 && time.Since(start) < 10*time.Minute; {
+					time.Sleep(5 * time.Second)
+				}
+				found := crashes.Load()
+				t.Logf("quarantined after %d crashes", found)
+				expect := func(retries int32) {
+					t.Helper()
+					if q := w.quarantinedNames(); len(q) != 1 || q[0] != w.names[0] || w.total() != 19 || crashes.Load() != found+retries {
+						t.Errorf("quarantined %v, %d open, %d crashes, want %d", q, w.total(), crashes.Load(), found+retries)
+					}
+				}
+				time.Sleep(4 * time.Minute)
+				expect(1)
+				w.must(fleet.Unquarantine(w.Context(), w.store, "books", w.names[0]))
+				time.Sleep(time.Minute)
+				expect(2)
+				cured.Store(true)
+				w.must(fleet.Unquarantine(w.Context(), w.store, "books", w.names[0]))
+				if time.Sleep(30 * time.Second); w.total() != 20 || w.records("trial/") != 0 {
+					t.Errorf("%d open, %d trial keys", w.total(), w.records("trial/"))
+				}
+			})
+		})
+	}
+}
+
+func TestKillsQuarantineNothing(t *testing.T) {
+	skipIfShort(t)
+	for name, c := range map[string]struct {
+		victims []string
+		kills   int
+		apart   time.Duration
+	}{
+		"burst":        {[]string{"r1", "r2", "r3"}, 4, 12 * time.Second},
+		"rolling":      {[]string{"r1", "r2", "r3"}, 10, 30 * time.Second},
+		"two replicas": {[]string{"r1", "r2"}, 10, 12 * time.Second},
+		"one replica":  {[]string{"r1"}, 10, 12 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, 3, 12, func(w *world) { w.hangs = true }, func(w *world, _ []*replica) {
+				for i := range c.kills {
+					w.crash(c.victims[i%len(c.victims)], time.Second)
+					if time.Sleep(c.apart); w.total() != 12 || len(w.quarantinedNames()) > 0 {
+						t.Errorf("after kill %d: %d open, quarantined %v", i+1, w.total(), w.quarantinedNames())
+					}
+				}
+			})
+		})
+	}
+}
