@@ -339,6 +339,11 @@ func (d *disorder) run(settle func()) {
 	d.servedWithin(time.Minute + 2*(d.settings.TTL+d.settings.Patience))
 	stop()
 	asking.Wait()
+	for _, r := range d.all {
+		if !slices.Contains(all, r) {
+			_ = r.Close() // a killed replica would retry for the rest of the test
+		}
+	}
 	time.Sleep(40 * time.Minute) // replicas that were killed again and again get no tenants for so long
 	d.spread(disordered)
 	before := d.count()

@@ -82,6 +82,7 @@ func realTime(t *testing.T, demand bool) {
 // A sleeping tenant has no record, so nothing that happens to the cluster may
 // declare its data dead or undo its deletion.
 func TestDemandOutlivesTheCluster(t *testing.T) {
+	skipIfShort(t)
 	w, ctx := newWorld(t, 0), t.Context()
 	var v vault
 	start := func(storage node.Storage) (*node.Node, *replica) {
