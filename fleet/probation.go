@@ -20,7 +20,7 @@ const (
 )
 
 // probationTime is how long after its Open a crash counts against a tenant.
-func (f *Fleet[T]) probationTime() time.Duration { return 3 * f.cfg.Patience }
+func (f *Fleet[T]) probationTime() time.Duration { return 3 * min(f.cfg.Patience, DefaultPatience) }
 
 // watchOpen is like watchForCrash, but in a crash loop the evidence also covers
 // the probation after Open.

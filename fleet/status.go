@@ -26,7 +26,7 @@ type Status struct {
 	OnDemand bool `json:"on_demand,omitempty"`
 }
 
-// A Quarantined is a tenant that was being opened when replicas crashed.
+// A Quarantined is a tenant during or soon after whose Open replicas crashed.
 type Quarantined struct {
 	Tenant  string    `json:"tenant"`
 	Crashes int       `json:"crashes"`
