@@ -44,6 +44,7 @@ func unableReplica(t *testing.T) {
 
 // Goal: nothing moves for balance while a roll-out is under way, but for ten minutes at most.
 func twoVersions(t *testing.T) {
+	skipIfShort(t)
 	inWorld(t, 2, 30, asIs, func(w *world, _ []*replica) {
 		time.Sleep(5 * time.Minute)
 		w.change = func(c *fleet.Config[*book]) { c.Version = "v2" }
@@ -106,6 +107,7 @@ func membersCome(t *testing.T) {
 // Goal: a replica that has crashed gets no tenants from others for a while, and each time for
 // twice as long.
 func crashesAgain(t *testing.T) {
+	skipIfShort(t)
 	inWorld(t, 3, 30, asIs, func(w *world, all []*replica) {
 		r := all[slices.IndexFunc(all, func(r *replica) bool { return !r.plans() })]
 		for range 3 {

@@ -43,6 +43,7 @@ func servedWhileWarmingUp(t *testing.T) {
 // OpenTimeout, also where Open doesn't mind its context, and are not moved back to hang
 // again. What Open returns after all is closed.
 func hungOpen(t *testing.T) {
+	skipIfShort(t)
 	for _, minds := range []bool{true, false} {
 		var hang chan struct{}
 		var late, closed atomic.Int64

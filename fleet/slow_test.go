@@ -230,6 +230,7 @@ func endsWithoutTheCluster(t *testing.T) {
 // Goal: a planner that has read no list yet doesn't know the weights, and moves nothing for
 // balance.
 func planWithoutAList(t *testing.T) {
+	skipIfShort(t)
 	var away atomic.Bool
 	inWorld(t, 3, 11, func(w *world) {
 		w.change = func(c *fleet.Config[*book]) {
@@ -291,6 +292,7 @@ func plannerCantList(t *testing.T) {
 
 // Goal: tenants leave a replica as fast as ever while the database that has the list hangs.
 func movesWithoutAList(t *testing.T) {
+	skipIfShort(t)
 	var away atomic.Bool
 	inWorld(t, 2, 300, func(w *world) {
 		w.change = func(c *fleet.Config[*book]) {

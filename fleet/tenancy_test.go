@@ -47,6 +47,7 @@ func newFleet(t *testing.T) {
 // Goal: a tenant that one replica can't open goes to another, alone; one that
 // nobody can open disturbs no other; and both are served again when they can be.
 func brokenTenants(t *testing.T) {
+	skipIfShort(t)
 	broken := map[string]string{"tenant-0001": "r1", "tenant-0002": "r2", "tenant-0003": "r2", "tenant-0004": ""}
 	inWorld(t, 3, 90, func(w *world) { w.broken = broken }, func(w *world, all []*replica) {
 		time.Sleep(20 * time.Second)
@@ -120,6 +121,7 @@ func ownerIsBehind(t *testing.T) {
 // Goal: new tenants are served soon; one that is left out of two lists is closed;
 // one list that is empty, or lacks it once, changes nothing; and it can come back.
 func tenantsComeAndGo(t *testing.T) {
+	skipIfShort(t)
 	inWorld(t, 3, 30, asIs, func(w *world, all []*replica) {
 		set := func(names []string) {
 			w.mu.Lock()
@@ -274,6 +276,7 @@ func answerNeedsTheLease(t *testing.T) {
 // Goal: a tenant whose owner was cut off until its fence, and just not for longer, is
 // served again soon, whoever had begun to wait for it.
 func backAtTheFence(t *testing.T) {
+	skipIfShort(t)
 	for range 50 {
 		inWorld(t, 3, 10, asIs, func(w *world, all []*replica) {
 			r := w.owner(all, w.names[0])
