@@ -2,6 +2,7 @@ package state
 
 import (
 	"maps"
+	"slices"
 	"time"
 )
 
@@ -17,9 +18,24 @@ func (t *Table) Prune(self string, inUse func(tenant string) bool, now time.Time
 			return n.Owner == nil && n.Taker == nil && len(n.Barred) == 0 && !n.Planned() && !awaited && !inUse(n.Name)
 		})
 	}
-	maps.DeleteFunc(t.crashes, func(_ string, c crashes) bool { return now.Sub(c.last) > forgiven })
+	t.pruneCrashes(now)
 	t.weights.expire(now)
 	t.prunePeers(self)
+}
+
+// maxCrashed limits the replica names whose crashes a table remembers. The pods of
+// a Deployment never return under the same name.
+const maxCrashed = 256
+
+func (t *Table) pruneCrashes(now time.Time) {
+	newest := slices.SortedFunc(maps.Keys(t.crashes), func(a, b string) int { return t.crashes[b].last.Compare(t.crashes[a].last) })
+	kept := make(map[string]crashes) // a map never shrinks
+	for _, replica := range newest[:min(len(newest), maxCrashed)] {
+		if c := t.crashes[replica]; now.Sub(c.last) <= forgiven {
+			kept[replica] = c
+		}
+	}
+	t.crashes = kept
 }
 
 func (t *Table) prunePeers(self string) {
