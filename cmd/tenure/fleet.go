@@ -25,7 +25,7 @@ the node has restarted, or if more than 1000 tenants fail to open.
 
   cordon REPLICA       move all tenants off the replica, also after its restart
   uncordon REPLICA     let the replica have tenants again
-  unquarantine TENANT  retry a tenant whose Open has crashed replicas
+  unquarantine TENANT  retry a tenant that has crashed replicas
 
 The exit code is 1 for an unknown fleet or replica, and for a tenant that is not
 quarantined. --timeout applies to each page of keys.

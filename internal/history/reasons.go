@@ -20,7 +20,7 @@ func (k fleetKey) isTenant() bool { return k.kind == "t" }
 
 // coordinates reports whether the key is a message between replicas.
 func (k fleetKey) coordinates() bool {
-	return slices.Contains([]string{"m", "plan", "planner", "move", "bar", "unserved", "weight", "mean", "unreachable", "opening", "trial", "full", "counts"}, k.kind)
+	return slices.Contains([]string{"m", "plan", "planner", "move", "bar", "unserved", "weight", "mean", "unreachable", "opening", "opened", "probation", "trial", "full", "counts"}, k.kind)
 }
 
 // A subject is the changes that a coordination key explains while it is held. Empty
