@@ -82,20 +82,14 @@ func (w *world) checkMemory(cluster state.Lister, all []*replica, restartPause t
 		}
 	}
 	last := heap()
-	// The watch buffer holds a fixed number of events, and those of restarts are larger
-	// than those of wakes. The first round fills it with them, and is the baseline.
-	var restarted [2]uint64
-	for round := range restarted {
-		for i := range *restarts {
-			w.join(fmt.Sprint("pod-", round, "-", i)).leave()
-			w.all = w.all[:3]
-			time.Sleep(restartPause)
-		}
-		restarted[round] = heap()
+	for i := range *restarts {
+		w.join(fmt.Sprint("pod-", i)).leave()
+		w.all = w.all[:3]
+		time.Sleep(restartPause)
 	}
-	w.Logf("heap: %d kB after a tenth of the names, %d kB after all, %d and %d kB after each round of restarts",
-		first>>10, last>>10, restarted[0]>>10, restarted[1]>>10)
-	if *idleNames >= 1_000_000 && last > first+first/10 || *restarts >= 10_000 && restarted[1] > restarted[0]+restarted[0]/10 {
+	restarted := heap()
+	w.Logf("heap: %d kB after a tenth of the names, %d kB after all, %d kB after the restarts", first>>10, last>>10, restarted>>10)
+	if *idleNames >= 1_000_000 && max(last, restarted) > first+first/10 {
 		w.Error("the heap grew by more than 10%")
 	}
 }

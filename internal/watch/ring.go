@@ -14,6 +14,7 @@ import (
 type entry struct {
 	index  uint64
 	events []tenure.Event
+	cost   int // of the events
 	// next is the entry after this one; nil while this is the newest, and
 	// dropped once this one has left the ring.
 	next atomic.Pointer[entry]
@@ -50,6 +51,22 @@ func (f *filter) selects(key string) bool {
 // DefaultSize is how many events a node's ring keeps.
 const DefaultSize = 65536
 
+// A ring budgets the same memory for each event. Events with longer names use more
+// of the budget, so the ring's memory hardly depends on the names.
+const (
+	eventBytes = 96 // about the size of a tenure.Event
+	nameBytes  = 64 // of key and owner together
+)
+
+// cost returns how much of a ring's budget the events use.
+func cost(events []tenure.Event) (bytes int) {
+	for i := range events {
+		r := &events[i].Record
+		bytes += eventBytes + max(nameBytes, len(r.Key)+len(r.Owner))
+	}
+	return bytes
+}
+
 // ErrClosed is why the watchers of a closed ring, and a closed watcher, see no
 // more.
 var ErrClosed = errors.New("the watch is closed")
@@ -62,7 +79,7 @@ type Ring struct {
 	Age func() time.Duration
 
 	size int
-	kept int // events after oldest; only the writer uses it
+	kept int // cost of the events after oldest; only the writer uses it
 	// oldest is the entry before the first one that is kept: all events with a
 	// higher index are there.
 	oldest   atomic.Pointer[entry]
@@ -108,17 +125,18 @@ func (r *Ring) Newest() uint64 { return r.newest.Load().index }
 // add links the entry, wakes whom it concerns, and drops what there is no room
 // for. The newest entry stays, however large.
 func (r *Ring) add(e *entry) {
+	e.cost = cost(e.events)
 	r.newest.Load().next.Store(e)
 	r.newest.Store(e)
 	r.notifier.signal()
-	r.kept += len(e.events)
-	for r.kept > r.size {
+	r.kept += e.cost
+	for r.kept > r.size*(eventBytes+nameBytes) {
 		old := r.oldest.Load()
 		first := old.next.Load()
 		if first == e {
 			return
 		}
-		r.kept -= len(first.events)
+		r.kept -= first.cost
 		r.oldest.Store(first)
 		old.next.Store(dropped)
 	}
