@@ -75,7 +75,7 @@ func (a *attempt) run() (link.Outcome, error) {
 		WroteHeaders:   func() { a.sent.Store(true) },
 		Got1xxResponse: a.informational,
 	}
-	out, err := a.request(httptrace.WithClientTrace(context.WithValue(a.ctx, attemptKey{}, a), &a.trace))
+	out, err := a.request(httptrace.WithClientTrace(context.WithValue(a.ctx, attemptKey{}, a), a.peer.traceDials(&a.trace)))
 	if err != nil {
 		return link.NotExecuted, err
 	}

@@ -31,6 +31,7 @@ type peer struct {
 	unanswered   atomic.Bool               // no response has arrived since the last request was sent
 	unidentified atomic.Pointer[time.Time] // when a response last failed the identity check, if none passed since
 	suspected    atomic.Pointer[time.Time] // when the server first responded unlike this replica's
+	verdict      atomic.Pointer[error]     // the result of the last check that got a response
 
 	doubts   atomic.Uint64 // counts the events after which another server may have the address
 	cleared  atomic.Uint64 // the value of doubts before the last check that passed

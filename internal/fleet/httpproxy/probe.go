@@ -36,7 +36,7 @@ func (p *Proxy) Probe(ctx context.Context, to Target) error {
 	if peer.unanswered.Load() && to.Advert != "" { // an older replica could take the path for a tenant's
 		u.Path = probePath
 	}
-	r := identifyRequest(u, "").WithContext(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: peer.noteConn}))
+	r := identifyRequest(u, "").WithContext(httptrace.WithClientTrace(ctx, peer.traceDials(&httptrace.ClientTrace{GotConn: peer.noteConn})))
 	r.Close = peer.screens && !peer.handshakes() // an unscreened connection must not enter the pool
 	response, err := peer.transport.RoundTrip(r)
 	if err != nil {

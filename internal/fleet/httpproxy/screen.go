@@ -54,6 +54,15 @@ func (p *peer) screen(ctx context.Context, addr string, a *attempt) (*conn, erro
 	return c, nil
 }
 
+// traceDials makes t record a connection before any request can use it. noteConn alone
+// is too late: the second user of a connection can overtake the first.
+func (p *peer) traceDials(t *httptrace.ClientTrace) *httptrace.ClientTrace {
+	if p.advert != "" && !p.screens && !p.handshakes() {
+		t.ConnectDone = func(_, _ string, _ error) { p.doubts.Add(1) }
+	}
+	return t
+}
+
 // noteConn records a new connection that screen has not seen.
 func (p *peer) noteConn(info httptrace.GotConnInfo) {
 	if !p.screens && (!info.Reused || p.doubts.Load() == 0) { // the first may predate the peer
@@ -90,19 +99,24 @@ func (a *attempt) check() (proved bool, err error) {
 }
 
 // evaluate returns an error if the response to a check exposes another server.
+// Without a response, the previous result holds.
 func (a *attempt) evaluate(response *http.Response) (proved bool, err error) {
 	if response == nil { // middleware may drop a request without credentials
+		if last := a.peer.verdict.Load(); last != nil {
+			return false, *last
+		}
 		return false, nil
 	}
 	switch got := parseReceipt(response.Header); {
 	case got.proof == a.peer.id.Proof:
-		return true, nil
+		proved = true
 	case got.proof != "":
-		return false, fmt.Errorf("%w: it is replica %.64q of another process or fleet", link.ErrIdentity, got.replica)
+		err = fmt.Errorf("%w: it is replica %.64q of another process or fleet", link.ErrIdentity, got.replica)
 	case a.unlikeThisService(routingOf(response)):
-		return false, fmt.Errorf("%w: it is another service", link.ErrIdentity)
+		err = fmt.Errorf("%w: it is another service", link.ErrIdentity)
 	}
-	return false, nil
+	a.peer.verdict.Store(&err)
+	return proved, err
 }
 
 // A routing is what a server does with a check.

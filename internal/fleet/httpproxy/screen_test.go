@@ -5,6 +5,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"net/http/httptrace"
 	"net/http/httputil"
 	"net/url"
 	"sync"
@@ -35,14 +36,7 @@ func TestServerWithOtherRoutesGetsNoRequest(t *testing.T) {
 		eachTransport(t, func(s *service) {
 			owner, entry := s.own(s.joinAt("owner", freeport.For(t))), s.join("entry")
 			s.want(s.send("POST", entry.url(), ""), "200 owner")
-			owner.server.Close()
-			other := &http.Server{Protocols: owner.server.Protocols, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-				if w.WriteHeader(status); r.Method != "OPTIONS" {
-					s.Errorf("a server that responds with %d received %s", status, r.Method)
-				}
-			})}
-			go other.Serve(must(net.Listen("tcp", owner.addr)))
-			defer other.Close()
+			s.replaceOwner(owner, func(w http.ResponseWriter) { w.WriteHeader(status) })
 			var requests sync.WaitGroup
 			for range 4 {
 				requests.Go(func() { s.want(s.send("POST", entry.url(), "data"), "503") })
@@ -50,6 +44,60 @@ func TestServerWithOtherRoutesGetsNoRequest(t *testing.T) {
 			requests.Wait()
 			s.want(s.send("POST", entry.url(), "data"), "503", "not applied")
 		})
+	}
+}
+
+// replaceOwner closes the owner's server, and serves its address with a handler that
+// must receive only checks.
+func (s *service) replaceOwner(owner *replica, check func(http.ResponseWriter)) {
+	owner.server.Close()
+	other := &http.Server{Protocols: owner.server.Protocols, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method != "OPTIONS" {
+			s.Errorf("another server received %s", r.Method)
+		}
+		check(w)
+	})}
+	go other.Serve(must(net.Listen("tcp", owner.addr)))
+	s.Cleanup(func() { other.Close() })
+}
+
+// A check gets no response if a concurrent attempt closes the connection under it.
+func TestExposedServerStaysExposedWithoutResponse(t *testing.T) {
+	eachTransport(t, func(s *service) {
+		owner, entry := s.own(s.joinAt("owner", freeport.For(s))), s.join("entry")
+		var silent atomic.Bool
+		s.replaceOwner(owner, func(w http.ResponseWriter) {
+			if silent.Load() {
+				panic(http.ErrAbortHandler)
+			}
+			w.WriteHeader(http.StatusNotFound)
+		})
+		s.want(s.send("POST", entry.url(), "data"), "503", "not applied")
+		silent.Store(true)
+		s.want(s.send("POST", entry.url(), "data"), "503", "not applied")
+	})
+}
+
+// lateUser reports every connection as reused. A request sees that when it overtakes
+// the one that opened an HTTP/2 connection.
+type lateUser struct{ http.Transport }
+
+func (t *lateUser) RoundTrip(r *http.Request) (*http.Response, error) {
+	if trace := httptrace.ContextClientTrace(r.Context()); trace != nil {
+		gotConn := trace.GotConn
+		trace.GotConn = func(info httptrace.GotConnInfo) { info.Reused = true; gotConn(info) }
+	}
+	return t.Transport.RoundTrip(r)
+}
+
+func TestNewConnectionIsCheckedByItsSecondUser(t *testing.T) {
+	s := newService(t)
+	s.configure = func(c *fleet.Config[string]) { impatient(c); c.Transport = new(lateUser) }
+	owner, entry := s.own(s.joinAt("owner", freeport.For(t))), s.join("entry")
+	s.want(s.send("POST", entry.url(), ""), "200 owner")
+	s.replaceOwner(owner, func(w http.ResponseWriter) { w.WriteHeader(http.StatusNotFound) })
+	for range 2 { // the first may use the closed connection
+		s.want(s.send("POST", entry.url(), "data"), "503")
 	}
 }
 
