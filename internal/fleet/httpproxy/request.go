@@ -172,11 +172,13 @@ func (a *attempt) attachBody(out *http.Request, e *envelope) (err error) {
 	if b.sum != "" {
 		e.add(keyBodySum, b.sum)
 	}
-	// An unmanaged transport may drop the body if the response starts first, as
-	// that of a full-duplex stream does. An older owner shows Expect to handlers.
-	large := a.peer.advert != "" && (max(b.length, a.r.ContentLength) > mostKept/2 || b.length < 0 && a.peer.managed)
+	// An older owner shows Expect to handlers.
+	large := a.peer.advert != "" && (max(b.length, a.r.ContentLength) > mostKept/2 || b.length < 0)
 	if b.stream != nil && (large || out.Header["Expect"] != nil) {
-		e.replace(out.Header, "Expect", "100-continue")
+		// heldBody waits instead of http.Transport, which drops the body if a full-duplex
+		// response starts first. It only recognizes the canonical spelling.
+		e.replace(out.Header, "Expect")
+		out.Header["expect"] = []string{"100-continue"}
 		a.admitted = make(chan struct{})
 		a.admit = sync.OnceFunc(func() { close(a.admitted) })
 	}

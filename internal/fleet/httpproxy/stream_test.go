@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"net/http/httptrace"
 	"strings"
 	"testing"
 	"time"
@@ -41,30 +42,41 @@ func TestStreamWithAHole(t *testing.T) {
 }
 
 func TestFullDuplex(t *testing.T) {
+	// A transport that waits for status 100 drops the body if the response starts
+	// first. The delay makes that likely, and the rounds make it almost certain.
+	slow := &httptrace.ClientTrace{Wait100Continue: func() { time.Sleep(20 * time.Millisecond) }}
 	s := newService(t)
-	s.routes = scenario{serve: func(w http.ResponseWriter, r *http.Request) error {
-		control := http.NewResponseController(w)
-		control.EnableFullDuplex()
-		control.Flush()
-		lines := bufio.NewScanner(r.Body)
-		for lines.Scan() {
-			io.WriteString(w, lines.Text()+"!\n")
+	s.client.Timeout = time.Minute
+	s.routes = scenario{
+		middleware: func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+			next.ServeHTTP(w, r.WithContext(httptrace.WithClientTrace(r.Context(), slow)))
+		},
+		serve: func(w http.ResponseWriter, r *http.Request) error {
+			control := http.NewResponseController(w)
+			control.EnableFullDuplex()
 			control.Flush()
-		}
-		return lines.Err()
-	}}.handler
+			lines := bufio.NewScanner(r.Body)
+			for lines.Scan() {
+				io.WriteString(w, lines.Text()+"!\n")
+				control.Flush()
+			}
+			return lines.Err()
+		},
+	}.handler
 	_, entry := s.start()
-	body, say := io.Pipe()
-	response := must(s.client.Post(entry.url(), "text/plain", body))
-	defer response.Body.Close()
-	replies := bufio.NewReader(response.Body)
-	for _, word := range []string{"one", "two"} {
-		io.WriteString(say, word+"\n")
-		s.want(must(replies.ReadString('\n')), word+"!")
-	}
-	say.Close()
-	if _, err := replies.ReadByte(); err != io.EOF {
-		t.Errorf("the response ended with %v", err)
+	for range 20 {
+		body, say := io.Pipe()
+		response := must(s.client.Post(entry.url(), "text/plain", body))
+		defer response.Body.Close()
+		replies := bufio.NewReader(response.Body)
+		for _, word := range []string{"one", "two"} {
+			io.WriteString(say, word+"\n")
+			s.want(must(replies.ReadString('\n')), word+"!")
+		}
+		say.Close()
+		if _, err := replies.ReadByte(); err != io.EOF {
+			t.Errorf("the response ended with %v", err)
+		}
 	}
 }
 
