@@ -201,6 +201,7 @@ func TestBootstrapKilledBeforeTheFirstEntry(t *testing.T) {
 // Listed nodes are killed and started again at any point of the bootstrap, and one
 // of them may come back with an empty folder: one cluster comes of it.
 func TestBootstrapUnderRestarts(t *testing.T) {
+	needsRealTime(t)
 	t.Parallel()
 	var struck atomic.Int32
 	t.Run("rounds", func(t *testing.T) {
@@ -254,6 +255,7 @@ func TestBootstrapUnderRestarts(t *testing.T) {
 // A first member is killed after one of the writes that the bootstrap takes, and its disk is lost.
 // One cluster comes of it, in which it gets its place back.
 func TestBootstrapLosesADisk(t *testing.T) {
+	needsRealTime(t)
 	for _, id := range []string{"n1", "n2"} { // who bootstraps the cluster, and who takes part
 		for last := int32(2); last <= 6; last++ { // the first says who it is
 			t.Run(fmt.Sprintf("%s after write %d", id, last), func(t *testing.T) {
