@@ -18,11 +18,13 @@ func TestPoolDoesNotGrowOnContention(t *testing.T) {
 		lock := make(chanLock, 1)
 		p := Pool{Group: new(Group), Size: 4, Stall: time.Millisecond, Shared: lock}
 		var started atomic.Int32
+		served := 0 // guarded by lock
 		lock.Lock()
 		for range 100 {
 			p.Go(func() {
 				started.Add(1)
 				lock.Lock()
+				served++
 				lock.Unlock()
 				time.Sleep(time.Hour)
 			})
@@ -34,6 +36,8 @@ func TestPoolDoesNotGrowOnContention(t *testing.T) {
 		if time.Sleep(time.Second); started.Load() != 100 {
 			t.Errorf("%d slow jobs have started, want 100", started.Load())
 		}
-		p.Group.Wait()
+		if p.Group.Wait(); served != 100 {
+			t.Errorf("%d jobs got the lock, want 100", served)
+		}
 	})
 }
