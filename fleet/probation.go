@@ -3,6 +3,7 @@ package fleet
 import (
 	"context"
 	"errors"
+	"math/rand/v2"
 	"time"
 
 	"example.com/tenure/holder"
@@ -60,16 +61,17 @@ func (f *Fleet[T]) watchOpen(name string, lease *holder.Lease, beforeWait func()
 	}, nil
 }
 
-// groupStart assigns a suspect to the next group, and returns when that group opens.
+// groupStart assigns a suspect to a group, and returns when that group opens. The choice
+// is random: tenants open in much the same order after each crash, so taking turns
+// would keep the same bystanders with the culprit.
 func (f *Fleet[T]) groupStart() time.Time {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	w, apart := &f.crashWatch, f.probationTime()+evidenceWait
 	if time.Since(w.round) > splitGroups*apart {
-		w.round, w.suspects = time.Now(), 0
+		w.round = time.Now()
 	}
-	w.suspects++
-	return w.round.Add(time.Duration((w.suspects-1)%splitGroups) * apart)
+	return w.round.Add(time.Duration(rand.IntN(splitGroups)) * apart)
 }
 
 // endProbation waits for the end of a probation and removes its key. If the tenant

@@ -71,8 +71,11 @@ func TestQuarantineOfCrashesAfterOpen(t *testing.T) {
 			}, func(w *world, _ []*replica) {
 				defer pending.Wait()
 				defer cured.Store(true)
-				for start := time.Now(); len(w.quarantinedNames()) == 0 && time.Since(start) < 10*time.Minute; {
-					time.Sleep(5 * time.Second)
+				for start := time.Now(); len(w.quarantinedNames()) == 0; time.Sleep(5 * time.Second) {
+					if time.Since(start) > 30*time.Minute { // about 9 crashes are typical, and each further one is 4 times rarer
+						t.Errorf("no quarantine after %d crashes", crashes.Load())
+						return
+					}
 				}
 				found := crashes.Load()
 				t.Logf("quarantined after %d crashes", found)

@@ -41,11 +41,10 @@ type crashWatch struct {
 	suspect chan struct{} // holds a token while a suspect tenant is on trial
 
 	// The fleet's lock guards the rest.
-	calls    int           // of Open and Warm that are running
-	written  chan struct{} // closed once the opening key is written; nil without a key
-	keys     int           // opening keys so far
-	round    time.Time     // when the first group of suspects opened
-	suspects int           // assigned to groups in this round
+	calls   int           // of Open and Warm that are running
+	written chan struct{} // closed once the opening key is written; nil without a key
+	keys    int           // opening keys so far
+	round   time.Time     // when the first group of suspects opened
 }
 
 // quarantineError returns nil unless the tenant is quarantined. The caller holds the lock.
