@@ -27,6 +27,7 @@ import (
 // A scenario is a request and the code that serves it. Zero fields have defaults.
 type scenario struct {
 	method, suffix string
+	verbatim       bool // the client does not escape the suffix
 	header         http.Header
 	body           string
 	chunked        bool
@@ -246,6 +247,9 @@ func (c scenario) observe(s *service, at *replica, name string) string {
 	})
 	r := must(http.NewRequestWithContext(ctx, cmp.Or(c.method, "POST"), "http://"+at.addr+"/"+name+"/"+c.suffix, strings.NewReader(c.body)))
 	r.Host, r.Trailer = "svc.example", c.trailer
+	if c.verbatim {
+		r.URL.Opaque = "/" + name + "/" + c.suffix
+	}
 	if c.header != nil {
 		r.Header = c.header
 	}
@@ -351,6 +355,15 @@ func compare(t *testing.T, mode string, all map[string]scenario) {
 	if err := owner.Drain(t.Context()); err != nil {
 		t.Error(err)
 	}
+}
+
+// Clients such as curl send characters that package url would escape.
+func TestPathIsNotEncodedAgain(t *testing.T) {
+	c := scenario{suffix: "a|b%2Fc/é", verbatim: true}
+	s := newService(t)
+	s.routes = c.handler
+	owner, entry := s.start()
+	s.want(c.observe(s, entry, "x"), c.observe(s, owner, "x"), c.suffix)
 }
 
 // "Not applied" invites a retry, so it must not describe a handler that has run.

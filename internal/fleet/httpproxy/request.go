@@ -22,6 +22,7 @@ func (a *attempt) request(ctx context.Context) (*http.Request, error) {
 		Method: r.Method, URL: a.urlAt(a.peer.base), Host: r.Host, Header: make(http.Header, len(r.Header)+3),
 		Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1,
 	}).WithContext(ctx)
+	out.URL.Opaque = a.verbatimPath()
 	var e envelope
 	e.Grow(128)
 	e.WriteString(a.peer.id.Token)
@@ -55,6 +56,19 @@ func (a *attempt) setTarget() {
 			a.target = *original
 		}
 	}
+}
+
+// verbatimPath returns the path as the client sent it, if package url would encode it
+// differently, or "". One character such as "|" makes that package turn %2F into a slash.
+func (a *attempt) verbatimPath() string {
+	raw := a.target.RawPath
+	if raw == "" || raw == a.target.EscapedPath() || !a.peer.managed || a.peer.base.Path != "" {
+		return ""
+	}
+	if sent, _, _ := strings.Cut(a.r.RequestURI, "?"); raw != sent || strings.HasPrefix(raw, "//") || strings.Contains(raw, " ") {
+		return "" // not a valid target in HTTP/1
+	}
+	return raw
 }
 
 // urlAt returns the request's URL at a replica's address.
