@@ -28,6 +28,7 @@ import (
 	"example.com/tenure/fleet"
 	"example.com/tenure/holder"
 	tenuregrpc "example.com/tenure/integrations/grpc"
+	"example.com/tenure/internal/freeport"
 )
 
 func (s *service) wantCode(what string, err error, want codes.Code) {
@@ -72,11 +73,12 @@ func TestHopIsInvisible(t *testing.T) {
 				return must(status.New(code, "from the handler").WithDetails(payload(3))).Err()
 			}
 			var moving atomic.Bool
-			var held, calls sync.WaitGroup
+			var held atomic.Int64
+			var calls sync.WaitGroup
 			moved := make(chan struct{})
 			s.arrive = func(_ context.Context, r *replica) {
 				if r.name == "owner" && moving.Load() {
-					held.Done()
+					held.Add(1) // a sender whose view lags can come back after the move
 					<-moved
 				}
 			}
@@ -104,11 +106,10 @@ func TestHopIsInvisible(t *testing.T) {
 			moving.Store(true)
 			for kind := range kinds {
 				for _, at := range entries {
-					held.Add(1)
 					calls.Go(func() { check(kind, at) })
 				}
 			}
-			held.Wait()
+			s.eventually(func() bool { return int(held.Load()) == len(kinds)*len(entries) })
 			if err := owner.fleet.Drain(t.Context()); err != nil {
 				t.Error(err)
 			}
@@ -156,7 +157,7 @@ func TestCrashIsNotRetried(t *testing.T) {
 func TestAddressReused(t *testing.T) {
 	s, other := newService(t), newService(t)
 	s.configure = impatient
-	owner, entry := s.start()
+	owner, entry := s.startAt(freeport.For(t)) // an outgoing connection could take an ephemeral port
 	must(owner.client.UnaryCall(s.as("ann"), &pb.SimpleRequest{}))
 	owner.server.Stop()
 	other.joinAt("owner", owner.addr)

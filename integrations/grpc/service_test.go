@@ -106,8 +106,10 @@ func (s *service) joinAt(name, addr string) *replica {
 }
 
 // start returns the owner of the tenant "ann", and another replica.
-func (s *service) start() (owner, entry *replica) {
-	owner = s.join("owner")
+func (s *service) start() (owner, entry *replica) { return s.startAt("127.0.0.1:0") }
+
+func (s *service) startAt(addr string) (owner, entry *replica) {
+	owner = s.joinAt("owner", addr)
 	s.eventually(func() bool {
 		return owner.fleet.Do(s.Context(), "ann", func(context.Context, *holder.Lease) error { return nil }) == nil
 	})

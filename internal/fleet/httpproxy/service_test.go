@@ -87,7 +87,10 @@ func (s *service) joinAt(name, addr string) *replica {
 	r.server.Protocols.SetHTTP1(true)
 	r.server.Protocols.SetHTTP2(true)
 	r.server.Protocols.SetUnencryptedHTTP2(true)
+	serving := make(chan struct{})
+	r.server.BaseContext = func(net.Listener) context.Context { close(serving); return context.Background() }
 	go s.serve(r.server, l)
+	<-serving // until then, Close would leave the port in use
 	s.Cleanup(func() {
 		r.server.Close()
 		r.Close()
