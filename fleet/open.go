@@ -74,6 +74,9 @@ func (f *Fleet[T]) open(name string, lease *holder.Lease) error {
 	if f.demand != nil {
 		f.sleepWhenIdle(p)
 	}
+	if t := f.taking[name]; f.demand == nil && t != nil && !t.planned && t.epoch > 0 {
+		f.metrics.FailedOver()
+	}
 	f.opens++
 	delete(f.failures, name)
 	delete(f.taking, name)

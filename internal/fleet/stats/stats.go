@@ -37,6 +37,9 @@ func (f *Fleet) Moved(reason string, d time.Duration) {
 	f.moveTime.Observe(d)
 }
 
+// FailedOver records that this replica opened a tenant that had lost its owner.
+func (f *Fleet) FailedOver() { f.moves.add("failover") }
+
 // Waited records that a request waited for its tenant.
 func (f *Fleet) Waited(d time.Duration) { f.waitTime.Observe(d) }
 
@@ -67,10 +70,10 @@ func (f *Fleet) Write(w io.Writer, name string, g Gauges) error {
 	out.Gauge("tenure_fleet_replicas_unreachable", "Replicas of the whole fleet that their peers cannot reach.", float64(g.Unreachable), "fleet", name)
 	out.Histogram("tenure_fleet_open_seconds", "Duration of calls of Open.", &f.openTime, "fleet", name)
 	out.Counter("tenure_fleet_open_failures_total", "Calls of Open that failed.", f.openFailures.Load(), "fleet", name)
-	for _, c := range f.moves.counts("balance", "cordoned", "leaving", "unreachable") {
-		out.Counter("tenure_fleet_moves_total", "Tenants that changed owner, by reason.", c.count, "fleet", name, "reason", c.reason)
+	for _, c := range f.moves.counts("balance", "cordoned", "failover", "leaving", "unreachable") {
+		out.Counter("tenure_fleet_moves_total", "Tenants that changed owner, by reason. The old owner counts balance, cordoned, leaving and unreachable. The new owner counts failover, except in an on-demand fleet.", c.count, "fleet", name, "reason", c.reason)
 	}
-	out.Histogram("tenure_fleet_move_seconds", "Duration of moves.", &f.moveTime, "fleet", name)
+	out.Histogram("tenure_fleet_move_seconds", "Duration of planned moves at the old owner.", &f.moveTime, "fleet", name)
 	out.Histogram("tenure_fleet_wait_seconds", "Time that requests waited for a tenant to open or move. Requests that did not wait are not counted.", &f.waitTime, "fleet", name)
 	out.Counter("tenure_fleet_forwards_total", "Attempts to forward a request to another replica.", f.forwards.Load(), "fleet", name)
 	for _, c := range f.forwardFailures.counts("identity", "interrupted", "moved", "unreachable") {
