@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"net"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -20,7 +19,7 @@ type peers struct {
 	advert      link.Advert // as announced at Join
 	local       link.Local
 	proxy       httpproxy.Proxy
-	listening   sync.Once
+	listens     atomic.Bool // Listener has been called, so Addr is a TCP address
 	servesHTTP  atomic.Bool // Handle has been called, so Addr speaks HTTP
 	lastWarning atomic.Pointer[time.Time]
 }
@@ -64,8 +63,8 @@ func (p *peers) close() { p.proxy.Close() }
 // pass through unchanged. Wrap every listener to which replicas forward, below any
 // TLS of the server's own. It needs a TCP path between replicas, with no HTTP proxy.
 func (f *Fleet[T]) Listener(l net.Listener) net.Listener {
-	if !f.peers.advert.Has(link.Handshake) {
-		f.peers.listening.Do(func() { f.setAttr(advertAttr, string(f.peers.advert+link.Handshake)) })
+	if !f.peers.listens.Swap(true) && !f.peers.advert.Has(link.Handshake) {
+		f.setAttr(advertAttr, string(f.peers.advert+link.Handshake))
 	}
 	return f.peers.local.Listen(l)
 }
@@ -109,16 +108,20 @@ func (f *Fleet[T]) Drained() context.Context { return f.peers.proxy.Drained }
 
 // probe returns an error if a replica is unreachable, and nil if it is reachable or
 // the protocol at its address is unknown.
-func (f *Fleet[T]) probe(ctx context.Context, to *ElsewhereError) error {
-	switch {
+func (f *Fleet[T]) probe(ctx context.Context, to *ElsewhereError, thorough bool) (err error) {
+	var conn net.Conn
+	switch addr := httpproxy.HostPort(to.Owner.Addr); {
 	case to.Owner.Addr == "":
 		return nil
 	case f.peers.servesHTTP.Load():
-		return f.peers.proxy.Probe(ctx, to.target())
-	case !to.advert.Has(link.Handshake):
+		return f.peers.proxy.Probe(ctx, to.target(), thorough)
+	case to.advert.Has(link.Handshake):
+		conn, err = f.peers.local.Connect(ctx, addr, to.advert)
+	case f.peers.listens.Load(): // the other replica may have failed to listen
+		conn, err = f.peers.local.Dial(ctx, "tcp", addr)
+	default:
 		return nil
 	}
-	conn, err := f.peers.local.Connect(ctx, httpproxy.HostPort(to.Owner.Addr), to.advert)
 	if err == nil {
 		_ = conn.Close()
 	}

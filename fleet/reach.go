@@ -45,16 +45,16 @@ func (f *Fleet[T]) watchReach() {
 	var failures map[string]outage // by owner
 	due := time.Now().Add(firstProbe)
 	task.Sleep(f.leaving, probeAgain)
-	probed, _ := f.probeTargets() // a later change starts a round immediately
+	probed, _, wasThorough := f.probeTargets() // a later change starts a round immediately
 	isolatedRounds := 0
 	for task.Sleep(f.leaving, probeAgain); !f.leaves(); task.Sleep(f.leaving, probeAgain) {
-		owners, targets := f.probeTargets()
-		if len(failures) == 0 && time.Now().Before(due) && slices.Equal(owners, probed) {
+		owners, targets, thorough := f.probeTargets()
+		if len(failures) == 0 && time.Now().Before(due) && slices.Equal(owners, probed) && thorough == wasThorough {
 			continue
 		}
-		probed, due = owners, time.Now().Add(probeEvery)
+		probed, wasThorough, due = owners, thorough, time.Now().Add(probeEvery)
 		began := time.Now()
-		errs := f.probeAll(targets)
+		errs := f.probeAll(targets, thorough)
 		if f.leaves() {
 			return // the reports last through the drain
 		}
@@ -88,22 +88,25 @@ func (f *Fleet[T]) watchReach() {
 	}
 }
 
-func (f *Fleet[T]) probeTargets() (owners []string, targets []*ElsewhereError) {
+// probeTargets returns the replicas to probe. Only a replica that forwards requests
+// notices handlers that hang, so any report makes all probes thorough. That confirms
+// the report, or shows that the fault affects every replica.
+func (f *Fleet[T]) probeTargets() (owners []string, targets []*ElsewhereError, thorough bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, p := range f.table.ProbeTargets(f.me) {
 		owners, targets = append(owners, p.Owner), append(targets, elsewhere("", p))
 	}
-	return owners, targets
+	return owners, targets, f.table.AnyReport()
 }
 
-func (f *Fleet[T]) probeAll(targets []*ElsewhereError) []error {
+func (f *Fleet[T]) probeAll(targets []*ElsewhereError, thorough bool) []error {
 	ctx, cancel := context.WithTimeout(f.leaving, probeTimeout)
 	defer cancel()
 	errs := make([]error, len(targets))
 	var probes sync.WaitGroup
 	for i, to := range targets {
-		probes.Go(func() { errs[i] = f.probe(ctx, to) })
+		probes.Go(func() { errs[i] = f.probe(ctx, to, thorough) })
 	}
 	probes.Wait()
 	return errs

@@ -25,15 +25,15 @@ func identifyRequest(u *url.URL, host string) *http.Request {
 }
 
 // Probe returns an error if requests cannot reach the target. It sends "OPTIONS *",
-// which net/http answers without calling a handler, unless a request is still
-// without a response: then it checks that the handlers respond too.
-func (p *Proxy) Probe(ctx context.Context, to Target) error {
+// which net/http answers without calling a handler. If thorough is set, or a request
+// is still without a response, it checks that the handlers respond too.
+func (p *Proxy) Probe(ctx context.Context, to Target, thorough bool) error {
 	peer := p.peer(to, time.Now())
 	if at := peer.unidentified.Load(); at != nil && time.Since(*at) < identityMemory {
 		return link.ErrIdentity
 	}
 	u := &url.URL{Scheme: peer.base.Scheme, Host: peer.base.Host, Path: "*"}
-	if peer.unanswered.Load() && to.Advert != "" { // an older replica could take the path for a tenant's
+	if (thorough || peer.unanswered.Load()) && to.Advert != "" { // an older replica could take the path for a tenant's
 		u.Path = probePath
 	}
 	r := identifyRequest(u, "").WithContext(httptrace.WithClientTrace(ctx, peer.traceDials(&httptrace.ClientTrace{GotConn: peer.noteConn})))
