@@ -1,8 +1,10 @@
 package fleet_test
 
 import (
+	"bufio"
 	"context"
 	"errors"
+	"io"
 	"net"
 	"net/http"
 	"strings"
@@ -11,7 +13,9 @@ import (
 	"testing"
 	"time"
 
+	"example.com/tenure"
 	"example.com/tenure/fleet"
+	"example.com/tenure/holder"
 )
 
 // A network is a world's transport with broken links.
@@ -88,6 +92,136 @@ func TestDrainAvoidsUnreachableNewcomer(t *testing.T) {
 		time.Sleep(time.Second)
 		if w.spread(2); w.loads()["deaf"] > 0 {
 			t.Errorf("loads are %v", w.loads())
+		}
+	})
+}
+
+// hungHandlers is a world's transport in which some servers respond only to "OPTIONS *".
+type hungHandlers struct {
+	world *world
+	hang  func(replica string) bool
+}
+
+func (h hungHandlers) RoundTrip(req *http.Request) (*http.Response, error) {
+	if req.URL.Path == "*" || !h.hang(req.URL.Hostname()) {
+		return h.world.RoundTrip(req)
+	}
+	select {
+	case <-req.Context().Done():
+	case <-time.After(5 * time.Second):
+	}
+	return nil, errors.New("no response")
+}
+
+// Only one replica forwards requests, so the others have to confirm its report.
+func TestHungHandlers(t *testing.T) {
+	for name, everywhere := range map[string]bool{"one replica": false, "all replicas": true} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, 3, 6, func(w *world) {
+				w.change = func(c *fleet.Config[*book]) {
+					c.Transport = hungHandlers{w, func(replica string) bool { return everywhere || replica == "r1" }}
+				}
+			}, func(w *world, all []*replica) {
+				time.Sleep(15 * time.Second)
+				for _, name := range w.names {
+					if w.owner(all, name) == all[0] {
+						defer repeat(1, func(int) { all[1].post(name); time.Sleep(time.Second) })()
+					}
+				}
+				time.Sleep(30 * time.Second)
+				if loads := w.loads(); (loads["r1"] > 0) != everywhere || everywhere && w.count() != 6 {
+					t.Errorf("loads are %v after %d opens", loads, w.count())
+				}
+			})
+		})
+	}
+}
+
+// A fleet without HTTP handlers, such as a gRPC service, has only its listeners to probe.
+func TestReplicaThatNeverListens(t *testing.T) {
+	inWorld(t, 0, 0, asIs, func(w *world, _ []*replica) {
+		ports := map[string]accepted{"r2:80": make(accepted), "r3:80": make(accepted)}
+		dial := func(_ context.Context, _, addr string) (net.Conn, error) {
+			if ports[addr] == nil {
+				return nil, errors.New("connection refused")
+			}
+			client, server := net.Pipe()
+			ports[addr] <- server
+			return client, nil
+		}
+		for _, port := range ports {
+			defer close(port)
+		}
+		for _, name := range []string{"r1", "r2", "r3"} {
+			f, err := fleet.Join(w.Context(), fleet.Config[string]{
+				Name: "books", Cluster: w.store, Replica: name, Addr: name + ":80", Clock: tenure.MonotonicClock(),
+				Transport: &http.Transport{DialContext: dial}, Tenants: fleet.Fixed("a", "b", "c"),
+				Open: func(context.Context, string, *holder.Lease) (string, error) { return "", nil },
+			})
+			w.must(err)
+			defer f.Close()
+			if port := ports[name+":80"]; port != nil {
+				go http.Serve(f.Listener(port), nil)
+			}
+		}
+		time.Sleep(30 * time.Second)
+		s, err := fleet.ReadStatus(w.Context(), w.store, "books")
+		w.must(err)
+		if r := s.Replicas[0]; !r.Unreachable || r.Tenants > 0 || len(s.Unserved) > 0 {
+			t.Errorf("the status is %+v", s)
+		}
+	})
+}
+
+// A request that passes through a drained replica must not block its server's Shutdown forever.
+func TestForwardedRequestWithoutResponse(t *testing.T) {
+	for name, c := range map[string]struct {
+		rest  string
+		takes time.Duration
+		want  int
+	}{
+		"long poll":    {"\r\n", time.Hour, 503},
+		"idle upload":  {"Transfer-Encoding: chunked\r\n\r\n1\r\nx\r\n", time.Hour, 503},
+		"slow request": {"\r\n", 25 * time.Second, 200},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, 1, 1, func(w *world) {
+				w.change = func(c *fleet.Config[*book]) { c.Transport = &http.Transport{DialContext: w.dial} }
+			}, func(w *world, all []*replica) {
+				entry := w.join("entry")
+				for _, r := range []*replica{all[0], entry} {
+					r.mux.Handle("/wait/{tenant}", r.Handle(fleet.PathValue("tenant"), func(_ http.ResponseWriter, req *http.Request, _ *book) error {
+						_, err := io.Copy(io.Discard, req.Body)
+						select {
+						case <-req.Context().Done():
+						case <-time.After(c.takes):
+						}
+						return err
+					}))
+				}
+				conn, err := w.dial(w.Context(), "", "entry:80")
+				w.must(err)
+				defer conn.Close()
+				_, err = io.WriteString(conn, "POST /wait/"+w.names[0]+" HTTP/1.1\r\nHost: x\r\n"+c.rest)
+				w.must(errors.Join(err, entry.drain(), conn.SetReadDeadline(time.Now().Add(31*time.Second))))
+				response, err := http.ReadResponse(bufio.NewReader(conn), nil)
+				w.must(err)
+				if body, _ := io.ReadAll(response.Body); response.StatusCode != c.want || c.want == 503 && !strings.Contains(string(body), "shutting down") {
+					t.Errorf("got %d %s", response.StatusCode, body)
+				}
+			})
+		})
+	}
+}
+
+func TestFailoversAreCounted(t *testing.T) {
+	inWorld(t, 2, 6, asIs, func(w *world, all []*replica) {
+		all[1].kill()
+		time.Sleep(holder.DefaultTTL + time.Second)
+		var metrics strings.Builder
+		w.must(all[0].WriteMetrics(&metrics))
+		if want := `tenure_fleet_moves_total{fleet="books",reason="failover"} 3`; !strings.Contains(metrics.String(), want) {
+			t.Errorf("no %s in:\n%s", want, &metrics)
 		}
 	})
 }

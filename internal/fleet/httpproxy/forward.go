@@ -38,6 +38,7 @@ type attempt struct {
 
 	mu       sync.Mutex
 	returned bool // RoundTrip has, so its goroutines must leave the response writer alone
+	cutOff   bool // limitAfterDrain has cancelled it; final once returned is set
 }
 
 // attemptKey is the context key of the attempt that caused a dial.
@@ -60,7 +61,7 @@ func (x *Exchange) Forward(gone context.Context, to Target) (link.Outcome, error
 	if x.Relayed = err == nil; x.Relayed || x.body.stream == nil {
 		return outcome, err
 	}
-	if failed := x.body.stream.result(); failed != nil && failed != io.EOF {
+	if failed := x.body.stream.result(); failed != nil && failed != io.EOF && !a.cutOff {
 		return link.Done, bodyError(failed)
 	}
 	if !x.body.stream.stop() && outcome == link.NotExecuted {
@@ -80,11 +81,15 @@ func (a *attempt) run() (link.Outcome, error) {
 		return link.NotExecuted, err
 	}
 	a.peer.unanswered.Store(true)
+	release := a.limitAfterDrain()
 	response, err := a.peer.transport.RoundTrip(out)
+	release()
 	a.mu.Lock()
 	a.returned = true
 	a.mu.Unlock()
-	if err != nil {
+	if err != nil && a.cutOff {
+		return link.Unknown, errDrained
+	} else if err != nil {
 		return a.failed(err)
 	}
 	defer response.Body.Close()
@@ -115,6 +120,39 @@ func (a *attempt) run() (link.Outcome, error) {
 		_, _ = io.CopyN(io.Discard, response.Body, smallBody) // keeps the connection
 	}
 	return link.NotExecuted, err
+}
+
+// drainedPatiences is how many times Patience a request may stay without a response
+// after Proxy.Drained.
+const drainedPatiences = 5
+
+var errDrained = errors.New("the forwarding replica is shutting down")
+
+// limitAfterDrain ends the wait for a response some time after this replica has been
+// drained: a long poll or an endless upload would block the server's Shutdown.
+func (a *attempt) limitAfterDrain() (release func()) {
+	if a.body.stream != nil && a.r.ContentLength > 0 { // a large upload ends without help
+		return func() {}
+	}
+	responded := make(chan struct{})
+	stop := context.AfterFunc(a.proxy.Drained, func() {
+		select {
+		case <-responded:
+			return
+		case <-time.After(drainedPatiences * a.proxy.Patience):
+		}
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		if a.returned {
+			return
+		}
+		a.cutOff = true
+		a.cancel()
+		if a.body.stream != nil && a.body.stream.result() == nil { // RoundTrip waits for a blocked Read
+			_ = http.NewResponseController(a.w).SetReadDeadline(time.Now())
+		}
+	})
+	return func() { stop(); close(responded) }
 }
 
 // gotConn runs before the transport writes to a connection, and closes one that
