@@ -42,6 +42,8 @@ func (p *Proxy) Probe(ctx context.Context, to Target, thorough bool) error {
 	if err != nil {
 		return err
 	}
-	peer.unanswered.Store(false)
+	if u.Path == probePath { // "*" says nothing about a request that was sent meanwhile
+		peer.unanswered.Store(false)
+	}
 	return response.Body.Close()
 }
