@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"k8s.io/client-go/tools/leaderelection"
@@ -38,7 +39,7 @@ type terms struct {
 
 func (r *terms) elect(ctx context.Context, c clientgo.Cluster, identity string, onCancel bool) {
 	leaderelection.RunOrDie(ctx, leaderelection.LeaderElectionConfig{
-		Lock:          clientgo.New(c, "leader", identity),
+		Lock:          clientgo.VirtualLock(c, identity),
 		LeaseDuration: 3 * time.Second, RenewDeadline: 2 * time.Second, RetryPeriod: 200 * time.Millisecond,
 		ReleaseOnCancel: onCancel,
 		Callbacks: leaderelection.LeaderCallbacks{
@@ -59,10 +60,9 @@ func (r *terms) elect(ctx context.Context, c clientgo.Cluster, identity string, 
 
 // One elector leads at a time: the next one after a release at once, after a
 // silence when the lease has ended, and after an outage nobody until it is over.
-func TestLeaderElection(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes a second or more")
-	}
+func TestLeaderElection(t *testing.T) { synctest.Test(t, leaderElection) }
+
+func leaderElection(t *testing.T) {
 	c := cluster{holdertest.NewStore(nil)}
 	r := &terms{T: t, began: make(chan string, 10)}
 	var all sync.WaitGroup

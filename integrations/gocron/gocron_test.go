@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/go-co-op/gocron/v2"
@@ -46,10 +47,9 @@ func schedule(t *testing.T, option gocron.SchedulerOption, job func(), at ...tim
 }
 
 // Each run of a job happens in one of the processes, also where one clock is late.
-func TestLockerRunsOnce(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes a second or more")
-	}
+func TestLockerRunsOnce(t *testing.T) { synctest.Test(t, lockerRunsOnce) }
+
+func lockerRunsOnce(t *testing.T) {
 	var runs atomic.Int32
 	start := time.Now().Add(500 * time.Millisecond)
 	for i, locks := range processes(t, 3) {
@@ -64,10 +64,9 @@ func TestLockerRunsOnce(t *testing.T) {
 }
 
 // One process runs all jobs, and the next one does when it closes.
-func TestElectorRunsOnce(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes a second or more")
-	}
+func TestElectorRunsOnce(t *testing.T) { synctest.Test(t, electorRunsOnce) }
+
+func electorRunsOnce(t *testing.T) {
 	var runs atomic.Int32
 	start := time.Now().Add(500 * time.Millisecond)
 	var electors []*tenuregocron.Elector
