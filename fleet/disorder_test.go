@@ -336,7 +336,16 @@ func (d *disorder) run(settle func()) {
 	d.guard.Unlock()
 	d.Log("nothing happens any more")
 	settle()
-	d.servedWithin(time.Minute + 2*(d.settings.TTL+d.settings.Patience))
+	// Kills in quick succession can make suspects of healthy tenants. These wait for
+	// their group and their turn, or for an operator to end their quarantine.
+	const suspectsWait = 3 * time.Minute
+	dismiss := repeat(1, func(int) {
+		for _, q := range all[0].Status().Quarantined {
+			d.Log(q.Tenant, "is released from quarantine:", fleet.Unquarantine(d.Context(), d.store, "books", q.Tenant))
+		}
+		time.Sleep(5 * time.Second)
+	})
+	d.servedWithin(time.Minute + 2*(d.settings.TTL+d.settings.Patience) + suspectsWait)
 	stop()
 	asking.Wait()
 	for _, r := range d.all {
@@ -345,6 +354,7 @@ func (d *disorder) run(settle func()) {
 		}
 	}
 	time.Sleep(40 * time.Minute) // replicas that were killed again and again get no tenants for so long
+	dismiss()
 	d.spread(disordered)
 	before := d.count()
 	time.Sleep(rest)
