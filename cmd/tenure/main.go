@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"regexp"
 	"runtime"
 	"runtime/debug"
 	"slices"
@@ -331,6 +332,10 @@ func (e *usageError) hint() string {
 	return fmt.Sprintf("see 'tenure help %s'", e.verb)
 }
 
+// closedAtHello matches the error of a plain-text client of the binary protocol at a TLS
+// node, which closes the connection without a response. The client keeps only the text.
+var closedAtHello = regexp.MustCompile(`the hello.*(connection reset|EOF)`)
+
 // hint returns what to do about an error, "" if its message says it.
 func hint(err error) string {
 	var adviser interface{ hint() string }
@@ -346,6 +351,9 @@ func hint(err error) string {
 	}
 	if errors.Is(err, httpapi.ErrTLSRequired) {
 		return "the node requires TLS: set --tls-ca with either --tls-cert and --tls-key, or --token"
+	}
+	if closedAtHello.MatchString(err.Error()) {
+		return "the node closed the connection: if it uses TLS, set --tls-ca with either --tls-cert and --tls-key, or --token"
 	}
 	var unavailable *tenure.UnavailableError
 	if errors.As(err, &unavailable) && !unavailable.MaybeApplied {
