@@ -56,7 +56,7 @@ The event "missed" means that changes were lost: read the state again with
 func (c *call) watching() { fmt.Fprintln(c.stderr, "tenure watch: watching") }
 
 // eventColumns has the columns of a table that is never complete.
-const eventColumns = "%-8v  %-9s  %-9v  %-9v  %s  %s\n"
+const eventColumns = "%-8v  %-9s  %-12v  %-12v  %s  %s\n"
 
 // printer returns what prints an event. The heading comes with the first one.
 func (c *call) printer() func(httpapi.Event) error {
