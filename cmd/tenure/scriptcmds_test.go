@@ -166,7 +166,21 @@ func cmdSignal(ts *testscript.TestScript, args []string) {
 	if sig == 0 {
 		ts.Fatalf("no signal %s", args[1])
 	}
-	ts.Check(scriptOf(ts).spawned[args[0]].Process.Signal(sig))
+	process := scriptOf(ts).spawned[args[0]].Process
+	ts.Check(process.Signal(sig))
+	if sig != unix.SIGSTOP {
+		return
+	}
+	// Other threads keep serving requests until one thread has received the signal.
+	var status unix.WaitStatus
+	_, err := unix.Wait4(process.Pid, &status, unix.WUNTRACED, nil)
+	for errors.Is(err, unix.EINTR) {
+		_, err = unix.Wait4(process.Pid, &status, unix.WUNTRACED, nil)
+	}
+	ts.Check(err)
+	if status.Exited() || status.Signaled() {
+		ts.Fatalf("%s exited instead of stopping", args[0])
+	}
 }
 
 func cmdFinish(ts *testscript.TestScript, args []string) {
