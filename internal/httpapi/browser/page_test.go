@@ -160,7 +160,8 @@ func (b browser) screenshot(name string) {
 func join(t *testing.T, ctx context.Context, n *node.Node, replica string) *fleet.Fleet[int] {
 	f, err := fleet.Join(ctx, fleet.Config[int]{
 		Name: "books", Cluster: n, Replica: replica, Tenants: fleet.Fixed("acme", "birch", "cedar", "delta", "ember", "fjord"),
-		Open: func(context.Context, string, *holder.Lease) (int, error) { return 0, nil },
+		Quiet: time.Second, // rebalances promptly if the second replica misses the first placement
+		Open:  func(context.Context, string, *holder.Lease) (int, error) { return 0, nil },
 	})
 	if err != nil {
 		t.Fatal(err)
