@@ -36,13 +36,17 @@ const readTime = time.Second
 
 // try makes a call at one node after the other until one answers or ctx ends.
 func (c *Client) try(ctx context.Context, key string, call func(context.Context, *wire.Conn, wire.Hello) error) error {
+	var cause error
 	for attempt := 0; ; attempt++ {
 		err := c.once(ctx, readTime<<min(attempt, 6), call)
 		if err == nil || errors.Is(err, tenure.ErrInvalid) {
 			return err
 		}
+		if cause == nil || ctx.Err() == nil { // an interrupted attempt says nothing about the cause
+			cause = err
+		}
 		if ended := c.router.BackOff(ctx, attempt); ended != nil {
-			return &tenure.UnavailableError{Key: key, Reason: err.Error(), Err: ended}
+			return &tenure.UnavailableError{Key: key, Reason: cause.Error(), Err: ended}
 		}
 	}
 }

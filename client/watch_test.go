@@ -2,6 +2,7 @@ package client_test
 
 import (
 	"context"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -292,6 +293,23 @@ func watchCutOff(t *testing.T, age func(open time.Duration) time.Duration) {
 		}
 		if _, err := next(); err == nil || w.Age() > time.Second {
 			t.Errorf("what the watch tells is %v old: %v", w.Age(), err)
+		}
+	})
+}
+
+// The deadline interrupts the last attempt, which says nothing about the cause.
+func TestReadReportsTheCauseBeforeItsDeadline(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var attempts atomic.Int32
+		c := scripted(t, "", func(req *wire.Request) {
+			if attempts.Add(1) == 1 {
+				req.Reply(wire.AppendFailure(nil, &tenure.UnavailableError{Reason: "the disk is full"}))
+			}
+		})
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if _, err := c.List(ctx, tenure.Listing{}); err == nil || !strings.Contains(err.Error(), "the disk is full") {
+			t.Errorf("got %v, want the first attempt's cause", err)
 		}
 	})
 }
