@@ -157,7 +157,7 @@ func inTurn[Ask any](h *handler, turns chan struct{}, f func(context.Context, As
 			defer func() { <-turns }()
 			return f(ctx, ask)
 		case <-ctx.Done():
-			return nil, &tenure.UnavailableError{Reason: fmt.Sprintf("this node works on at most %d reads of a kind at a time, and others came first: ask for less at once, or again later", cap(turns)), Err: ctx.Err()}
+			return nil, &tenure.UnavailableError{Reason: fmt.Sprintf("the limit of %d concurrent reads is reached: send fewer, or retry later", cap(turns)), Err: ctx.Err()}
 		}
 	}
 }

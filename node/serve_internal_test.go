@@ -14,7 +14,7 @@ func TestReadsInTurn(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	_, err := inTurn(&handler{client: true}, turns, func(context.Context, string) (any, error) { return nil, nil })(ctx, "key")
-	if err == nil || !strings.Contains(err.Error(), "at most 2 reads") {
+	if err == nil || !strings.Contains(err.Error(), "limit of 2 concurrent reads") {
 		t.Errorf("got %v", err)
 	}
 }

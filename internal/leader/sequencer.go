@@ -274,7 +274,7 @@ func (s *Sequencer) propose(ctx context.Context, e *entry) Outcome {
 	}
 }
 
-var errStalled = &tenure.UnavailableError{Reason: "the leader's disk does not answer", MaybeApplied: true}
+var errStalled = &tenure.UnavailableError{Reason: "the leader's disk does not respond", MaybeApplied: true}
 
 // Close ends the leadership where Run does not: it answers all that wait. What
 // is in no entry was not applied.

@@ -144,7 +144,7 @@ func agree(key string, forget, release *tenure.Result) {
 		*release = tenure.Result{Err: forget.Err}
 	case f == outcome.Applied || r == outcome.Applied:
 		err := &tenure.UnavailableError{Key: key, MaybeApplied: true,
-			Reason: fmt.Sprintf("a release that also forgets was applied in part (the forget: %s; the release: %s): look at the key's record", inWords(forget.Err), inWords(release.Err))}
+			Reason: fmt.Sprintf("a release that also forgets was applied in part (the forget: %s; the release: %s): check the key's record", inWords(forget.Err), inWords(release.Err))}
 		*forget, *release = tenure.Result{Err: err}, tenure.Result{Err: err}
 	case f == outcome.Refused:
 		*release = tenure.Result{Err: forget.Err}
