@@ -129,6 +129,8 @@ func (p *pods) start(i int) {
 	p.run("ip", "netns", "add", space)
 	p.t.Cleanup(func() { _ = exec.Command("ip", "netns", "del", space).Run() })
 	p.run("ip", "link", "add", space, "type", "veth", "peer", "name", "eth0", "netns", space)
+	// The kernel removes the links of a deleted namespace asynchronously.
+	p.t.Cleanup(func() { _ = exec.Command("ip", "link", "del", space).Run() })
 	p.run("ip", "link", "set", space, "master", p.bridge(), "up")
 	p.run("ip", "-n", space, "addr", "add", addr+"/24", "dev", "eth0")
 	p.run("ip", "-n", space, "link", "set", "eth0", "up")
