@@ -3,6 +3,8 @@ package workload
 import (
 	"context"
 	"fmt"
+	"os"
+	"runtime"
 	"runtime/debug"
 	"slices"
 	"time"
@@ -16,8 +18,6 @@ import (
 // releases a key of its own all the time. Then it kills the leader. Last, it
 // doubles the number until some are lost.
 func (b *Bench) renewMillion(ctx context.Context) error {
-	// This process stands for a hundred, none of which has a heap like this.
-	defer debug.SetGCPercent(debug.SetGCPercent(400))
 	for _, system := range b.only(contender.Tenure) {
 		held, err := b.hold(ctx, system, b.Million, b.Hold, true)
 		if err != nil {
@@ -43,6 +43,7 @@ func (b *Bench) renewMillion(ctx context.Context) error {
 
 // hold holds n leases for so long and reports whether none was lost or fenced.
 func (b *Bench) hold(ctx context.Context, system string, n int, d time.Duration, record bool) (bool, error) {
+	defer reserveHeap(max(n*heapPerLease, 256<<20))()
 	c, err := b.start(ctx, kindOf(system))
 	if err != nil {
 		return false, err
@@ -71,6 +72,25 @@ func (b *Bench) hold(ctx context.Context, system string, n int, d time.Duration,
 		err = b.killUnderRenewals(ctx, c, w, system, min(d, 2*renewTTL))
 	}
 	return m.lost+m.fenced == 0, err
+}
+
+// heapPerLease is about four times the live heap of a holder's lease.
+const heapPerLease = 2500
+
+// reserveHeap gives this process a resident heap of a fixed size until restore is called.
+// The process runs the holders of a hundred hosts. On a virtual machine, the page faults
+// of growing such a heap by gigabytes take the CPU that the nodes need.
+func reserveHeap(size int) (restore func()) {
+	percent, limit := debug.SetGCPercent(-1), debug.SetMemoryLimit(int64(size))
+	pages := make([]byte, size*9/10)
+	for i := 0; i < len(pages); i += os.Getpagesize() {
+		pages[i] = 1
+	}
+	runtime.GC()
+	return func() {
+		debug.SetMemoryLimit(limit)
+		debug.SetGCPercent(percent)
+	}
 }
 
 // A vigil is what was seen of servers whose leases were held.
