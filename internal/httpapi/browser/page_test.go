@@ -52,7 +52,7 @@ func TestPage(t *testing.T) {
 	r1, r2 := join(t, b.ctx, n, "r1"), join(t, b.ctx, n, "r2")
 	proxyDown.Store(false)
 	b.await("#fleets tr", "books 2 6 0 healthy")
-	b.run(chromedp.WaitNotVisible("#offline"))
+	b.await("#offline[hidden]", "")
 	b.screenshot("cluster")
 
 	// Links lead from the cluster to a tenant.
@@ -83,7 +83,8 @@ func TestPage(t *testing.T) {
 	b.run(
 		emulation.SetEmulatedMedia().WithFeatures([]*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: "dark"}}),
 		chromedp.EmulateViewport(390, 800),
-		chromedp.SendKeys(`[name="key"]`, "acme", chromedp.ByQuery),
+		chromedp.Evaluate(`document.querySelector('[name="key"]').focus()`, nil),
+		chromedp.KeyEvent("acme"),
 	)
 	b.follow("#find button")
 	b.await("#found tr", `books/t/acme \d+ free`)
@@ -130,20 +131,33 @@ func (b browser) run(actions ...chromedp.Action) {
 // follow clicks the first matching element and waits for the next page.
 func (b browser) follow(selector string) {
 	b.t.Helper()
-	if _, err := chromedp.RunResponse(b.ctx, chromedp.Evaluate(fmt.Sprintf(`document.querySelector(%q).click()`, selector), nil)); err != nil {
-		b.t.Fatalf("clicking %s: %v", selector, err)
-	}
+	b.await(selector, "")
+	b.run(chromedp.Evaluate(fmt.Sprintf(`window.leaving = true; document.querySelector(%q).click()`, selector), nil))
+	b.until("the page behind "+selector, `!window.leaving && document.readyState === "complete"`)
 }
 
 // await waits until the text of a matching element matches a pattern.
 func (b browser) await(selector, pattern string) {
 	b.t.Helper()
-	script := fmt.Sprintf(`[...document.querySelectorAll(%q)].some(e => RegExp(%q).test(e.innerText.replace(/\s+/g, " ")))`, selector, pattern)
-	if err := chromedp.Run(b.ctx, chromedp.Poll(script, nil, chromedp.WithPollingInterval(100*time.Millisecond), chromedp.WithPollingTimeout(time.Minute))); err != nil {
-		var text string
-		b.run(chromedp.Evaluate(`document.body.innerText`, &text))
-		b.t.Fatalf("no %s matches %q: %v\n%s", selector, pattern, err, text)
+	b.until(fmt.Sprintf("%s to match %q", selector, pattern),
+		fmt.Sprintf(`[...document.querySelectorAll(%q)].some(e => RegExp(%q).test(e.innerText.replace(/\s+/g, " ")))`, selector, pattern))
+}
+
+// until waits for a JavaScript condition. It uses Evaluate, because chromedp's Poll and
+// its selectors use a cached page context, which can be stale after a navigation.
+// Evaluate fails if it overlaps a navigation, so errors are retried.
+func (b browser) until(what, condition string) {
+	b.t.Helper()
+	var err error
+	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); time.Sleep(50 * time.Millisecond) {
+		var met bool
+		if err = chromedp.Run(b.ctx, chromedp.Evaluate(condition, &met)); err == nil && met {
+			return
+		}
 	}
+	var text string
+	b.run(chromedp.Evaluate(`document.body.innerText`, &text))
+	b.t.Fatalf("timed out waiting for %s (last error: %v)\n%s", what, err, text)
 }
 
 func (b browser) screenshot(name string) {
