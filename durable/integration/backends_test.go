@@ -60,13 +60,15 @@ func exec(t testing.TB, db *sql.DB, statement string, args ...any) (rows int64) 
 	return rows
 }
 
+var s3Credentials = aws.CredentialsProviderFunc(func(context.Context) (aws.Credentials, error) {
+	return aws.Credentials{AccessKeyID: "test-access", SecretAccessKey: "test-secret"}, nil
+})
+
 // s3Client has a fixed endpoint and static credentials, so it contacts nothing else.
 func s3Client(t testing.TB, options ...func(*s3.Options)) *s3.Client {
 	return s3.New(s3.Options{
 		Region: "us-east-1", BaseEndpoint: aws.String(setting(t, "DURABLE_S3")), UsePathStyle: true,
-		Credentials: aws.CredentialsProviderFunc(func(context.Context) (aws.Credentials, error) {
-			return aws.Credentials{AccessKeyID: "test-access", SecretAccessKey: "test-secret"}, nil
-		}),
+		Credentials: s3Credentials,
 	}, options...)
 }
 

@@ -26,7 +26,10 @@ const (
 	concurrentDeletes = 8
 )
 
-var errNoETag = errors.New("s3store: the response has no ETag, which conditional writes need")
+var (
+	errNoETag            = errors.New("s3store: the response has no ETag, which conditional writes need")
+	errIncompleteListing = errors.New("s3store: list objects: the response is not a listing or lacks its continuation token; retry, and check that the server supports ListObjectsV2")
+)
 
 // New returns a backend that stores objects as PREFIX/ID/NAME in an existing bucket.
 // The prefix may be empty.
@@ -65,7 +68,7 @@ func (b *backend) Swap(ctx context.Context, id, old string, data []byte) (string
 	}
 	output, err := b.client.PutObject(ctx, input)
 	switch {
-	case isConflict(err):
+	case isConflict(err), isNoSuchKey(err): // If-Match on an absent object gives 404
 		return "", fmt.Errorf("%w: %w", durable.ErrConflict, err)
 	case err != nil:
 		return "", err
@@ -86,7 +89,7 @@ func (b *backend) Get(ctx context.Context, id, name string) ([]byte, error) {
 }
 
 func (b *backend) get(ctx context.Context, id, name string) (data []byte, etag string, err error) {
-	output, err := b.client.GetObject(ctx, &s3.GetObjectInput{Bucket: &b.bucket, Key: b.key(id, name)})
+	output, err := b.client.GetObject(ctx, &s3.GetObjectInput{Bucket: &b.bucket, Key: b.key(id, name)}, noChecksumWarning)
 	if isNoSuchKey(err) {
 		return nil, "", durable.ErrAbsent
 	}
@@ -97,6 +100,10 @@ func (b *backend) get(ctx context.Context, id, name string) (data []byte, etag s
 	data, err = io.ReadAll(io.LimitReader(output.Body, durable.MaxObjectBytes+1)) // a longer object fails its checksum
 	return data, aws.ToString(output.ETag), err
 }
+
+// noChecksumWarning keeps the SDK from logging every read that has no S3 checksum.
+// Package durable verifies its own.
+func noChecksumWarning(o *s3.Options) { o.DisableLogOutputChecksumValidationSkipped = true }
 
 // Delete avoids DeleteObjects, whose mandatory checksum not every server accepts.
 func (b *backend) Delete(ctx context.Context, id string, names []string) error {
@@ -130,6 +137,9 @@ func (b *backend) children(ctx context.Context, prefix string) iter.Seq2[string,
 		input := &s3.ListObjectsV2Input{Bucket: &b.bucket, Prefix: &prefix, Delimiter: aws.String("/")}
 		for pages := s3.NewListObjectsV2Paginator(b.client, input); pages.HasMorePages(); {
 			page, err := pages.NextPage(ctx)
+			if err == nil && isIncomplete(page) {
+				err = errIncompleteListing
+			}
 			if err != nil {
 				yield("", err)
 				return
@@ -146,6 +156,15 @@ func (b *backend) children(ctx context.Context, prefix string) iter.Seq2[string,
 			}
 		}
 	}
+}
+
+// isIncomplete matches the malformed pages that the SDK treats as the end of a listing.
+// Erase would then report success and leave objects behind.
+func isIncomplete(page *s3.ListObjectsV2Output) bool {
+	if page.IsTruncated == nil {
+		return page.Name == nil
+	}
+	return *page.IsTruncated && aws.ToString(page.NextContinuationToken) == ""
 }
 
 // isNoSuchKey checks the error code, because a missing bucket or a proxy also gives 404.
