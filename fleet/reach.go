@@ -54,7 +54,9 @@ func (f *Fleet[T]) watchReach() {
 		}
 		probed, wasThorough, due = owners, thorough, time.Now().Add(probeEvery)
 		began := time.Now()
-		errs := f.probeAll(targets, thorough)
+		// After a failure, all targets get the same probe. Otherwise a fault of every
+		// replica would appear only at those with a request in progress.
+		errs := f.probeAll(targets, thorough || len(failures) > 0)
 		if f.leaves() {
 			return // the reports last through the drain
 		}

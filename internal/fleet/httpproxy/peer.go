@@ -24,9 +24,10 @@ type peer struct {
 	id        link.Identity
 	base      *url.URL
 	transport http.RoundTripper
-	managed   bool      // transport is this peer's own, and connects through dial
-	screens   bool      // new connections speak plain HTTP/1, so screen can use them
-	used      time.Time // guarded by proxy.mu
+	unlimited *http.Transport // for probes, if transport limits its connections
+	managed   bool            // transport is this peer's own, and connects through dial
+	screens   bool            // new connections speak plain HTTP/1, so screen can use them
+	used      time.Time       // guarded by proxy.mu
 
 	unanswered   atomic.Bool               // no response has arrived since the last request was sent
 	unidentified atomic.Pointer[time.Time] // when a response last failed the identity check, if none passed since
@@ -85,6 +86,10 @@ func newPeer(proxy *Proxy, to Target) *peer {
 		t.ForceAttemptHTTP2 = true // setting DialContext would turn it off
 	}
 	p.transport, p.managed = t, true
+	if t.MaxConnsPerHost > 0 { // slow requests could occupy all connections
+		p.unlimited = t.Clone()
+		p.unlimited.MaxConnsPerHost, p.unlimited.DisableKeepAlives = 0, true
+	}
 	p.screens = to.Advert != "" && p.base.Scheme == "http" && (t.Protocols == nil || t.Protocols.HTTP1())
 	return p
 }

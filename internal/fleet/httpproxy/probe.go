@@ -2,6 +2,8 @@ package httpproxy
 
 import (
 	"context"
+	"errors"
+	"net"
 	"net/http"
 	"net/http/httptrace"
 	"net/url"
@@ -32,18 +34,34 @@ func (p *Proxy) Probe(ctx context.Context, to Target, thorough bool) error {
 	if at := peer.unidentified.Load(); at != nil && time.Since(*at) < identityMemory {
 		return link.ErrIdentity
 	}
-	u := &url.URL{Scheme: peer.base.Scheme, Host: peer.base.Host, Path: "*"}
 	if (thorough || peer.unanswered.Load()) && to.Advert != "" { // an older replica could take the path for a tenant's
-		u.Path = probePath
+		err := peer.probe(ctx, probePath)
+		if err == nil {
+			peer.unanswered.Store(false)
+			return nil
+		}
+		var failure net.Error
+		if ctx.Err() != nil || errors.As(err, &failure) && failure.Timeout() {
+			return err
+		}
+		// Nothing hangs, but middleware may drop a request without credentials.
 	}
-	r := identifyRequest(u, "").WithContext(httptrace.WithClientTrace(ctx, peer.traceDials(&httptrace.ClientTrace{GotConn: peer.noteConn})))
-	r.Close = peer.screens && !peer.handshakes() // an unscreened connection must not enter the pool
-	response, err := peer.transport.RoundTrip(r)
+	return peer.probe(ctx, "*")
+}
+
+// probe sends one OPTIONS request, and accepts any response.
+func (p *peer) probe(ctx context.Context, path string) error {
+	transport := p.transport
+	if p.unlimited != nil {
+		transport = p.unlimited
+	} else {
+		ctx = httptrace.WithClientTrace(ctx, p.traceDials(&httptrace.ClientTrace{GotConn: p.noteConn}))
+	}
+	r := identifyRequest(&url.URL{Scheme: p.base.Scheme, Host: p.base.Host, Path: path}, "").WithContext(ctx)
+	r.Close = p.screens && !p.handshakes() // an unscreened connection must not enter the pool
+	response, err := transport.RoundTrip(r)
 	if err != nil {
 		return err
-	}
-	if u.Path == probePath { // "*" says nothing about a request that was sent meanwhile
-		peer.unanswered.Store(false)
 	}
 	return response.Body.Close()
 }
