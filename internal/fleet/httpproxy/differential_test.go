@@ -14,6 +14,7 @@ import (
 	"net/http"
 	"net/http/httptrace"
 	"net/textproto"
+	"regexp"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -279,7 +280,7 @@ func TestHopIsInvisible(t *testing.T) {
 	large := strings.Repeat("0123456789", 250_000)
 	all := requestScenarios(large)
 	maps.Copy(all, responseScenarios(large))
-	for _, mode := range []string{"default", "listener", "mutual TLS", "wrap", "HTTP/2 client", "opaque transport"} {
+	for _, mode := range []string{"default", "listener", "mutual TLS", "wrap", "HTTP/2 client", "HTTP/2 hop", "opaque transport"} {
 		t.Run(mode, func(t *testing.T) {
 			if testing.Short() && mode != "default" {
 				t.Skip("short mode")
@@ -288,6 +289,8 @@ func TestHopIsInvisible(t *testing.T) {
 		})
 	}
 }
+
+var contentLength = regexp.MustCompile(`Content-Length:\[\d+\] `)
 
 func compare(t *testing.T, mode string, all map[string]scenario) {
 	s := newService(t)
@@ -301,6 +304,10 @@ func compare(t *testing.T, mode string, all map[string]scenario) {
 		var h2 http.Protocols
 		h2.SetUnencryptedHTTP2(true)
 		s.client.Transport.(*http.Transport).Protocols = &h2
+	case "HTTP/2 hop":
+		var h2 http.Protocols
+		h2.SetUnencryptedHTTP2(true)
+		s.configure = func(c *fleet.Config[string]) { c.Transport = &http.Transport{Protocols: &h2} }
 	case "opaque transport":
 		s.configure = func(c *fleet.Config[string]) { c.Transport = opaque{&http.Transport{}} }
 	}
@@ -330,8 +337,12 @@ func compare(t *testing.T, mode string, all map[string]scenario) {
 	check := func(when string, at *replica, name string) {
 		got := all[name].observe(s, at, name)
 		spent := all[name].once || mode == "opaque transport" && name == "large-chunked"
-		if got != direct[name] && !(moving.Load() && spent && strings.HasPrefix(got, "503")) {
-			t.Errorf("%s, %s:\n got %s\nwant %s", name, when, got, direct[name])
+		want := direct[name]
+		if mode == "HTTP/2 hop" && all[name].want == "500" { // an error response may become chunked
+			got, want = contentLength.ReplaceAllString(got, ""), contentLength.ReplaceAllString(want, "")
+		}
+		if got != want && !(moving.Load() && spent && strings.HasPrefix(got, "503")) {
+			t.Errorf("%s, %s:\n got %s\nwant %s", name, when, got, want)
 		}
 	}
 	for name, c := range all {

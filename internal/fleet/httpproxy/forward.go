@@ -93,6 +93,7 @@ func (a *attempt) run() (link.Outcome, error) {
 		return a.failed(err)
 	}
 	defer response.Body.Close()
+	defer a.cancel() // over HTTP/2, Close would wait for a blocked Read of the request body
 	a.peer.unanswered.Store(false)
 	got := parseReceipt(response.Header)
 	undone := response.Header[headerUndone] != nil
@@ -131,15 +132,15 @@ var errDrained = errors.New("the forwarding replica is shutting down")
 // limitAfterDrain ends the wait for a response some time after this replica has been
 // drained: a long poll or an endless upload would block the server's Shutdown.
 func (a *attempt) limitAfterDrain() (release func()) {
-	if a.body.stream != nil && a.r.ContentLength > 0 { // a large upload ends without help
-		return func() {}
-	}
 	responded := make(chan struct{})
 	stop := context.AfterFunc(a.proxy.Drained, func() {
-		select {
-		case <-responded:
-			return
-		case <-time.After(drainedPatiences * a.proxy.Patience):
+		for uploading := true; uploading; { // an upload of known length ends without help
+			uploading = a.body.stream != nil && a.r.ContentLength > 0 && a.body.stream.result() == nil
+			select {
+			case <-responded:
+				return
+			case <-time.After(drainedPatiences * a.proxy.Patience):
+			}
 		}
 		a.mu.Lock()
 		defer a.mu.Unlock()
@@ -260,6 +261,15 @@ type heldBody struct {
 	attempt *attempt
 	trailer http.Header
 	open    bool
+	closing sync.Once
+	closed  chan struct{}
+}
+
+// Close interrupts a Read that waits for admission. The HTTP/2 transport relies on
+// that when the peer resets or refuses the stream.
+func (b *heldBody) Close() error {
+	b.closing.Do(func() { close(b.closed) })
+	return b.ReadCloser.Close()
 }
 
 func (b *heldBody) Read(p []byte) (int, error) {
@@ -270,6 +280,8 @@ func (b *heldBody) Read(p []byte) (int, error) {
 		case <-time.After(a.proxy.Patience + time.Second): // the peer would have declined by now
 		case <-a.ctx.Done():
 			return 0, a.ctx.Err()
+		case <-b.closed:
+			return 0, http.ErrBodyReadAfterClose
 		case <-a.connClosed(): // the transport waits for this Read before it reports that
 			return 0, cmp.Or(a.ctx.Err(), io.ErrUnexpectedEOF)
 		}

@@ -199,7 +199,7 @@ func (a *attempt) attachBody(out *http.Request, e *envelope) (err error) {
 	if a.admitted != nil || b.trailers != nil {
 		out.GetBody = func() (io.ReadCloser, error) {
 			body, err := b.open()
-			return &heldBody{ReadCloser: body, attempt: a, trailer: out.Trailer}, err
+			return &heldBody{ReadCloser: body, attempt: a, trailer: out.Trailer, closed: make(chan struct{})}, err
 		}
 	}
 	out.Body, err = out.GetBody()
