@@ -30,6 +30,7 @@ func run(m *testing.M) int {
 	n, err := node.Open(context.Background(), node.Config{ID: "n1", Listen: addr, Storage: node.MemoryStorage(), Peers: []node.Peer{{ID: "n1", Addr: addr}}})
 	check(err)
 	defer n.Close()
+	check(n.WaitReady(context.Background()))
 	folder, err := os.MkdirTemp("", "")
 	check(err)
 	defer os.RemoveAll(folder)
