@@ -38,6 +38,7 @@ type soak struct {
 
 	begun  time.Time
 	mu     sync.Mutex
+	first  uint64 // seed
 	next   uint64 // seed
 	end    uint64 // the first one that is too many
 	tally  map[check.Verdict]int
@@ -59,7 +60,7 @@ const endless = 1 << 62
 func (s *soak) run(seed, n uint64) int {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	s.next, s.end, s.tally = seed, seed+n, make(map[check.Verdict]int)
+	s.first, s.next, s.end, s.tally = seed, seed, seed+n, make(map[check.Verdict]int)
 	if n == endless {
 		fmt.Fprintf(s.env.stdout, "runs from seed %d for %v, %d in parallel\n", seed, s.lasting, s.jobs)
 	} else {
@@ -94,7 +95,8 @@ func (s *soak) run(seed, n uint64) int {
 func (s *soak) take(ctx context.Context) (seed uint64, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	over := ctx.Err() != nil || s.lasting > 0 && time.Since(s.begun) > s.lasting
+	// The first run ignores the time limit, because no runs at all would count as valid.
+	over := ctx.Err() != nil || s.next != s.first && s.lasting > 0 && time.Since(s.begun) > s.lasting
 	if over || s.next == s.end || s.failed+s.tally[check.Violated] > 0 {
 		return 0, false
 	}
