@@ -32,3 +32,29 @@ func TestJoinTimeoutNamesTheCause(t *testing.T) {
 		}
 	})
 }
+
+// slowReleases delays each release, and drops it if its context ends meanwhile.
+type slowReleases struct{ fleet.Cluster }
+
+func (c slowReleases) Release(ctx context.Context, req tenure.ReleaseRequest) []tenure.Result {
+	time.Sleep(100 * time.Millisecond)
+	if ctx.Err() != nil {
+		return slices.Repeat([]tenure.Result{{Err: &tenure.UnavailableError{Err: ctx.Err()}}}, len(req.Endings))
+	}
+	return c.Cluster.Release(ctx, req)
+}
+
+// Drain replaces the member key. Close must not interrupt the release of the old one.
+func TestCloseAfterDrainLeavesNoMember(t *testing.T) {
+	inWorld(t, 1, 0, func(w *world) {
+		w.change = func(c *fleet.Config[*book]) { c.Cluster = slowReleases{c.Cluster} }
+	}, func(w *world, all []*replica) {
+		w.must(all[0].drain())
+		time.Sleep(50 * time.Millisecond)
+		w.must(all[0].Close())
+		s, err := fleet.ReadStatus(w.Context(), w.store, "books")
+		if err != nil || len(s.Replicas) != 0 {
+			t.Errorf("replicas %+v, error %v", s.Replicas, err)
+		}
+	})
+}

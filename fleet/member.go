@@ -1,7 +1,6 @@
 package fleet
 
 import (
-	"context"
 	"errors"
 
 	"example.com/tenure"
@@ -34,8 +33,8 @@ func (f *Fleet[T]) announce(announced chan<- error) {
 		}
 		f.awaitTable(announced)
 		if before != nil {
-			ctx, cancel := context.WithTimeout(f.life, f.cfg.TTL)
-			_ = before.Release(ctx) // else it goes with the holder
+			ctx, cancel := f.work.Finishing()
+			_ = before.Release(ctx) // otherwise it expires
 			cancel()
 		}
 		for f.life.Err() == nil && lease.Err() == nil && lease.Key() == f.memberKey() {
