@@ -291,7 +291,7 @@ func TestDemandDrain(t *testing.T) {
 		c.Warm = func(context.Context, string) error { warmed.Add(1); return nil }
 	}
 	for _, full := range []bool{false, true} {
-		inWorld(t, 1, 0, onDemand(fleet.Demand{MaxOpen: 2}, warm), func(w *world, all []*replica) {
+		inWorld(t, 1, 0, onDemand(fleet.Demand{MaxOpen: 2}, warm, closeTakes(100*time.Millisecond)), func(w *world, all []*replica) {
 			all[0].expect("cold", 200)
 			time.Sleep(61 * time.Second)
 			all[0].expect("hot", 200)

@@ -19,6 +19,9 @@ import (
 //
 // An [OnDemand] tenant that has been idle for a minute is closed instead of moved.
 func (f *Fleet[T]) Drain(ctx context.Context) error {
+	if f.demand != nil {
+		f.sleepUnused(ctx)
+	}
 	f.leave()
 	defer f.markDrained()
 	patience := time.NewTimer(f.cfg.Patience)
@@ -83,9 +86,6 @@ func (f *Fleet[T]) leave() {
 	signal(f.reannounce)
 	f.table.MarkLeaving(f.me)
 	f.leaveQueues()
-	if f.demand != nil {
-		f.sleepUnused()
-	}
 	f.changedAll()
 }
 

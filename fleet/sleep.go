@@ -51,11 +51,25 @@ func (f *Fleet[T]) sleepWhenIdle(p *tenancy[T]) {
 	})
 }
 
-// sleepUnused closes the tenants that are not worth moving. The caller holds the lock.
-func (f *Fleet[T]) sleepUnused() {
+// sleepUnused closes the tenants that are not worth moving. It waits briefly for them,
+// because once this replica leaves, the planner moves every tenant that it still holds.
+func (f *Fleet[T]) sleepUnused(ctx context.Context) {
+	var closing []<-chan struct{}
+	f.mu.Lock()
 	for _, p := range f.openTenants {
 		if f.idleFor(p) >= drainAfter {
 			f.giveUp(p, nil)
+			closing = append(closing, p.over)
+		}
+	}
+	f.mu.Unlock()
+	ctx, cancel := context.WithTimeout(ctx, f.cfg.Patience/5)
+	defer cancel()
+	for _, closed := range closing {
+		select {
+		case <-closed:
+		case <-ctx.Done():
+			return
 		}
 	}
 }
