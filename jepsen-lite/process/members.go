@@ -144,6 +144,11 @@ func (a *arena) startTwins(ctx context.Context, f *plan.Fault, hosts []string) (
 		original := s.Dir
 		s.Twin, s.Dir, s.Addr = true, fmt.Sprintf("%s.twin-%d", original, a.NextID()), nodeAddr(twinOf(name))
 		if f.Kind == plan.CopiedFolder {
+			// If the copy joined first, the original would rightly be refused until an operator emptied it.
+			if !a.member(name).isReady() {
+				a.note("the directory of " + name + " was not copied: the node is not ready")
+				continue
+			}
 			goOn, err := a.processes.Take(ctx, &plan.Fault{Kind: plan.Pause}, []string{name}) // so that the copy is one of an instant
 			if err != nil {
 				return nil, err

@@ -21,7 +21,14 @@ func (a *arena) startTwins(f *plan.Fault, names []string) func() {
 		s, where := a.nodes[name], name+"-twin"
 		host, disk := a.net.Host(where), NewDisk(a.plan.Seed+uint64(f.At), func(uint64) {}, func() {})
 		meet := func() {}
+		original, run := s.running()
+		member := original != nil && original.Status().ClusterID != "" // else either may be let in
 		if f.Kind == plan.CopiedFolder {
+			// If the copy joined first, the original would rightly be refused until an operator emptied it.
+			if !member && len(a.changing) > 0 {
+				a.note("the disk of " + name + " was not copied: the node has not rejoined yet")
+				return meet
+			}
 			if err := s.disk().copyTo(disk); err != nil {
 				a.note("the disk of " + name + " was not copied: " + err.Error())
 				return meet
@@ -30,9 +37,7 @@ func (a *arena) startTwins(f *plan.Fault, names []string) func() {
 				meet = a.cut(where, []string{name})
 			}
 		}
-		original, run := s.running()
 		undisturbed := s.undisturbed(run)
-		member := original != nil && original.Status().ClusterID != "" // else either may be let in
 		cfg := a.config(name, addr(where))
 		cfg.Storage, cfg.Network, cfg.Clock = disk, host, a.newClock(where)
 		twin, err := node.Open(a.ctx, cfg)
