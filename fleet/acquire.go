@@ -203,6 +203,11 @@ func (f *Fleet[T]) acquire(ctx context.Context, name string, t *taking) error {
 			return ctx.Err()
 		}
 	}
+	endOpening := f.beginOpening() // now, so that its commit is not part of the pause
+	defer endOpening()
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
 	f.mu.Lock()
 	t.ready = true
 	f.mu.Unlock()
