@@ -177,12 +177,15 @@ func TestReplicaThatNeverListens(t *testing.T) {
 func TestForwardedRequestWithoutResponse(t *testing.T) {
 	for name, c := range map[string]struct {
 		rest  string
+		pause time.Duration // if not zero, the body's last byte follows this long after the drain
 		takes time.Duration
 		want  int
 	}{
-		"long poll":    {"\r\n", time.Hour, 503},
-		"idle upload":  {"Transfer-Encoding: chunked\r\n\r\n1\r\nx\r\n", time.Hour, 503},
-		"slow request": {"\r\n", 25 * time.Second, 200},
+		"long poll":             {"\r\n", 0, time.Hour, 503},
+		"long poll with a body": {"Content-Length: 2\r\n\r\n{", time.Second, time.Hour, 503},
+		"idle upload":           {"Transfer-Encoding: chunked\r\n\r\n1\r\nx\r\n", 0, time.Hour, 503},
+		"slow upload":           {"Content-Length: 2\r\n\r\n{", 109 * time.Second, 20 * time.Second, 200},
+		"slow request":          {"\r\n", 0, 25 * time.Second, 200},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, 1, 1, func(w *world) {
@@ -203,7 +206,12 @@ func TestForwardedRequestWithoutResponse(t *testing.T) {
 				w.must(err)
 				defer conn.Close()
 				_, err = io.WriteString(conn, "POST /wait/"+w.names[0]+" HTTP/1.1\r\nHost: x\r\n"+c.rest)
-				w.must(errors.Join(err, entry.drain(), conn.SetReadDeadline(time.Now().Add(31*time.Second))))
+				w.must(errors.Join(err, entry.drain()))
+				if c.pause > 0 {
+					time.Sleep(c.pause)
+					_, err = io.WriteString(conn, "}")
+				}
+				w.must(errors.Join(err, conn.SetReadDeadline(time.Now().Add(31*time.Second))))
 				response, err := http.ReadResponse(bufio.NewReader(conn), nil)
 				w.must(err)
 				if body, _ := io.ReadAll(response.Body); response.StatusCode != c.want || c.want == 503 && !strings.Contains(string(body), "shutting down") {

@@ -1,10 +1,7 @@
 package fleet_test
 
 import (
-	"bufio"
 	"context"
-	"errors"
-	"fmt"
 	"io"
 	"net"
 	"net/http"
@@ -15,48 +12,6 @@ import (
 
 	"example.com/tenure/fleet"
 )
-
-// A drained replica waits for an upload of known length, but not for a long poll after it.
-func TestForwardedBodyAfterDrain(t *testing.T) {
-	for name, c := range map[string]struct {
-		pause, takes time.Duration // before the last byte of the body, and after it
-		want         int
-	}{
-		"long poll":   {time.Second, time.Hour, 503},
-		"slow upload": {109 * time.Second, 20 * time.Second, 200},
-	} {
-		t.Run(name, func(t *testing.T) {
-			inWorld(t, 1, 1, func(w *world) {
-				w.change = func(c *fleet.Config[*book]) { c.Transport = &http.Transport{DialContext: w.dial} }
-			}, func(w *world, all []*replica) {
-				entry := w.join("entry")
-				for _, r := range []*replica{all[0], entry} {
-					r.mux.Handle("/wait/{tenant}", r.Handle(fleet.PathValue("tenant"), func(_ http.ResponseWriter, req *http.Request, _ *book) error {
-						_, err := io.Copy(io.Discard, req.Body)
-						select {
-						case <-req.Context().Done():
-						case <-time.After(c.takes):
-						}
-						return err
-					}))
-				}
-				conn, err := w.dial(w.Context(), "", "entry:80")
-				w.must(err)
-				defer conn.Close()
-				_, err = fmt.Fprintf(conn, "POST /wait/%s HTTP/1.1\r\nHost: x\r\nContent-Length: 2\r\n\r\n{", w.names[0])
-				w.must(errors.Join(err, entry.drain()))
-				time.Sleep(c.pause)
-				_, err = io.WriteString(conn, "}")
-				w.must(errors.Join(err, conn.SetReadDeadline(time.Now().Add(31*time.Second))))
-				response, err := http.ReadResponse(bufio.NewReader(conn), nil)
-				w.must(err)
-				if body, _ := io.ReadAll(response.Body); response.StatusCode != c.want || c.want == 503 && !strings.Contains(string(body), "shutting down") {
-					t.Errorf("got %d %s", response.StatusCode, body)
-				}
-			})
-		})
-	}
-}
 
 // The HTTP/2 transport waits for a blocked Read of the request body before it ends a stream.
 func TestUnfinishedUploadOverHTTP2(t *testing.T) {
