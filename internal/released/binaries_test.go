@@ -26,9 +26,16 @@ import (
 	"example.com/tenure/internal/released"
 )
 
-var binaries = flag.String("binaries", "", "directory with RELEASE/tenure and RELEASE/ledger")
+var binaries = flag.String("binaries", "", "directory with each release's programs, as RELEASE/PROGRAM")
 
-const first, previous, current = "68f3dd0", "5a35312", "current"
+const first, second, latest, current = "68f3dd0", "5a35312", "dab702b", "current"
+
+// fromEachRelease runs test for the releases that allow a rolling upgrade.
+func fromEachRelease(t *testing.T, test func(t *testing.T, previous string)) {
+	for _, release := range []string{second, latest} {
+		t.Run(release, func(t *testing.T) { test(t, release) })
+	}
+}
 
 func eventually(t *testing.T, condition func() error) {
 	t.Helper()
@@ -159,7 +166,9 @@ func load(t *testing.T, addrs []string) (grants func() int, stop func()) {
 	}
 }
 
-func TestBinariesNodes(t *testing.T) {
+func TestBinariesNodes(t *testing.T) { fromEachRelease(t, upgradeNodes) }
+
+func upgradeNodes(t *testing.T, previous string) {
 	p := newProcesses(t)
 	t.Setenv("TENURE_ADDR", strings.Join(p.addrs, ","))
 	for i := range p.addrs {
@@ -170,7 +179,7 @@ func TestBinariesNodes(t *testing.T) {
 	defer stop()
 	for round, release := range []string{current, previous, current} {
 		for i, addr := range p.addrs {
-			if release == current && i == 2 {
+			if previous == second && release == current && i == 2 {
 				refuses(t, "n3", current, "finalize")
 			}
 			p.stop(i, os.Interrupt)
@@ -195,7 +204,7 @@ func TestBinariesNodes(t *testing.T) {
 	succeeds(t, previous, "run", "job", "--", "true")
 	succeeds(t, previous, "get", "kept", "--addr", p.addrs[0])
 	p.stop(0, os.Interrupt)
-	refuses(t, "tenure format 3", previous, p.args(0)...)
+	refuses(t, "tenure format 3", second, p.args(0)...)
 	refuses(t, "raft.db.new", first, p.args(0)...)
 	p.start(0, current)
 	succeeds(t, current, "get", "kept", "--addr", p.addrs[0])
@@ -203,7 +212,9 @@ func TestBinariesNodes(t *testing.T) {
 }
 
 // Each replica of the ledger embeds a node, so this upgrades both.
-func TestBinariesFleet(t *testing.T) {
+func TestBinariesFleet(t *testing.T) { fromEachRelease(t, upgradeLedger) }
+
+func upgradeLedger(t *testing.T, previous string) {
 	peers, err := demo.FreePeers(3)
 	check(t, err)
 	program := filepath.Join(t.TempDir(), "ledger")

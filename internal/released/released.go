@@ -6,6 +6,8 @@
 //	n4           a nonvoter that received a snapshot
 //	*.json       the release's HTTP responses, just before all nodes were killed
 //	backup       a backup (not in 68f3dd0)
+//	notes/STORE  from 0.2.0, the notes example on files, postgres and s3: its node's
+//	             directory, the store's content, and its last response for each tenant
 //	r1, ledgers  the data of a replica of the ledger example
 package released
 

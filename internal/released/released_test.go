@@ -5,8 +5,11 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"net"
+	"net/http"
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -46,6 +49,7 @@ type member struct {
 // A recording is a release's data, and what that release reported about it.
 type recording struct {
 	dir           string
+	network       *virtual.Net
 	dropped       lease
 	ClusterID     string `json:"cluster_id"`
 	FormatVersion uint8  `json:"format_version"`
@@ -81,13 +85,13 @@ func (r *recording) file(t *testing.T, name string) []byte {
 // start opens the given members and waits until they are ready.
 func (r *recording) start(ctx context.Context, t *testing.T, members ...member) (nodes []*node.Node) {
 	t.Helper()
-	network := virtual.NewNet(1)
+	r.network = virtual.NewNet(1)
 	var peers []node.Peer
 	for _, m := range r.Members[:3] {
 		peers = append(peers, node.Peer{ID: m.ID, Addr: m.Addr})
 	}
 	for _, m := range members {
-		cfg := node.Config{ID: m.ID, Listen: m.Addr, Dir: filepath.Join(r.dir, m.ID), Peers: peers, Network: network.Host("127.0.0.1"), SnapshotThreshold: 128}
+		cfg := node.Config{ID: m.ID, Listen: m.Addr, Dir: filepath.Join(r.dir, m.ID), Peers: peers, Network: r.network.Host("127.0.0.1"), SnapshotThreshold: 128}
 		if !m.Voter {
 			cfg.Peers, cfg.Join, cfg.Nonvoter = nil, peers[0].Addr, true
 		}
@@ -218,4 +222,36 @@ func TestBackupRestores(t *testing.T) {
 			}
 		}
 	})
+}
+
+// The key under "snapshot" changed owner before the node's snapshot, so only the
+// history files know about it.
+func TestHistoryOpensWhole(t *testing.T) {
+	compared := 0
+	eachRelease(t, func(ctx context.Context, t *testing.T, r *recording) {
+		if _, err := os.Stat(filepath.Join(r.dir, "n1", "history")); err != nil {
+			return // the release kept no history
+		}
+		r.start(ctx, t, r.Members[:3]...)
+		client := http.Client{Transport: &http.Transport{
+			DisableKeepAlives: true,
+			DialContext: func(ctx context.Context, _, addr string) (net.Conn, error) {
+				return r.network.Host("127.0.0.1").Dial(ctx, addr)
+			},
+		}}
+		for _, prefix := range []string{"snapshot", "log"} {
+			response, err := client.Get("http://" + r.Members[0].Addr + "/v1/history?key=" + prefix + "/taken-over")
+			check(t, err)
+			defer response.Body.Close()
+			var got, want struct{ Events []json.RawMessage }
+			check(t, errors.Join(json.NewDecoder(response.Body).Decode(&got), json.Unmarshal(r.file(t, "history-"+prefix+".json"), &want)))
+			if len(want.Events) < 2 || !reflect.DeepEqual(got, want) {
+				t.Errorf("%s: got %s, want %s", prefix, got.Events, want.Events)
+			}
+			compared++
+		}
+	})
+	if compared == 0 {
+		t.Error("no release has a history")
+	}
 }

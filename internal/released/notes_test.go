@@ -1,0 +1,143 @@
+//go:build upgrade
+
+package released_test
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"example.com/tenure/internal/freeport"
+)
+
+const notesTenants = 30
+
+// A notesFleet is three replicas of the notes example on one file store.
+type notesFleet struct {
+	*processes
+	public []string // HTTP addresses
+
+	// A request read-locks its replica's entry. A restart locks it, as a load balancer
+	// takes a replica out of rotation.
+	inRotation [3]sync.RWMutex
+
+	mu           sync.Mutex
+	acknowledged [][2]string // tenant and note
+}
+
+func (f *notesFleet) start(i int, release string) {
+	log, err := os.OpenFile(f.logPath(i), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+	check(f.t, err)
+	defer log.Close()
+	cmd := exec.Command(filepath.Join(*binaries, release, "notes"), "--id", fmt.Sprint("r", i+1), "--http", f.public[i],
+		"--data", f.dir, "--ttl", "10s", "--idle", "300ms", "--peers", fmt.Sprintf("r1=%s,r2=%s,r3=%s", f.addrs[0], f.addrs[1], f.addrs[2]))
+	cmd.Stderr = log
+	check(f.t, cmd.Start())
+	f.running[i] = cmd
+	f.t.Cleanup(func() { _ = cmd.Process.Kill(); _ = cmd.Wait() })
+}
+
+func (f *notesFleet) request(i int, method, path string) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
+	defer cancel()
+	request, err := http.NewRequestWithContext(ctx, method, "http://"+f.public[i]+"/notes/"+path, strings.NewReader("text"))
+	if err != nil {
+		return nil, err
+	}
+	request.Close = true
+	response, err := http.DefaultClient.Do(request)
+	if err != nil {
+		return nil, err
+	}
+	defer response.Body.Close()
+	body, err := io.ReadAll(response.Body)
+	if err == nil && response.StatusCode != http.StatusOK {
+		err = fmt.Errorf("%s %s at r%d: %s: %s", method, path, i+1, response.Status, body)
+	}
+	return body, err
+}
+
+func (f *notesFleet) awaitServing(i int) {
+	eventually(f.t, func() error { _, err := f.request(i, "GET", "ready"); return err })
+}
+
+// write adds notes through all replicas until ctx is cancelled. No request may fail.
+func (f *notesFleet) write(ctx context.Context, writer int) {
+	for n := 0; ctx.Err() == nil; n++ {
+		i, tenant, note := n%3, fmt.Sprint("t", rand.IntN(notesTenants)), fmt.Sprint(writer, "-", n)
+		if !f.inRotation[i].TryRLock() {
+			continue
+		}
+		_, err := f.request(i, "PUT", tenant+"/"+note)
+		f.inRotation[i].RUnlock()
+		if err != nil {
+			f.t.Error(err)
+			continue
+		}
+		f.mu.Lock()
+		f.acknowledged = append(f.acknowledged, [2]string{tenant, note})
+		f.mu.Unlock()
+	}
+}
+
+func (f *notesFleet) written() int {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return len(f.acknowledged)
+}
+
+// Tenants sleep, wake and move between the two releases, so each reads what the other stored.
+func TestBinariesNotes(t *testing.T) {
+	f := &notesFleet{processes: newProcesses(t), public: []string{freeport.For(t), freeport.For(t), freeport.For(t)}}
+	for i := range f.addrs {
+		f.start(i, latest)
+	}
+	for i := range f.addrs {
+		f.awaitServing(i)
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	var writers sync.WaitGroup
+	defer writers.Wait()
+	defer cancel()
+	for writer := range 4 {
+		writers.Go(func() { f.write(ctx, writer) })
+	}
+	for _, release := range []string{current, latest, current} {
+		for i := range f.addrs {
+			awaitProgress(t, 10*notesTenants, f.written)
+			f.inRotation[i].Lock()
+			f.stop(i, os.Interrupt)
+			f.start(i, release)
+			f.awaitServing(i)
+			f.inRotation[i].Unlock()
+		}
+	}
+	cancel()
+	writers.Wait()
+
+	stored := map[string]map[string]string{}
+	for _, write := range f.acknowledged {
+		tenant, note := write[0], write[1]
+		if stored[tenant] == nil {
+			body, err := f.request(0, "GET", tenant)
+			check(t, err)
+			notes := map[string]string{}
+			check(t, json.Unmarshal(body, &notes))
+			stored[tenant] = notes
+		}
+		if stored[tenant][note] != "text" {
+			t.Errorf("tenant %s lost note %s", tenant, note)
+		}
+	}
+	t.Logf("%d writes", f.written())
+}
