@@ -1,0 +1,89 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"strconv"
+	"strings"
+	"time"
+
+	"example.com/tenure"
+	"example.com/tenure/internal/httpapi"
+	"example.com/tenure/node"
+)
+
+// initTimeout leaves time for nodes that have just started, and for an election.
+const initTimeout = 30 * time.Second
+
+var initVerb = verb{
+	name:    "init",
+	summary: "create a cluster from nodes started with --bootstrap manual",
+	help: `
+Run init once, against any node in --peers, when all of those nodes are running.
+If the cluster already exists, init changes nothing and exits with code 0.
+
+Never run init automatically at startup: nodes that start without their volumes
+would form a second cluster. After the loss of all data, first stop all holders
+or wait for the old cluster's largest TTL.
+
+  tenure init --addr 127.0.0.1:7400
+`,
+	prepare: func(c *call) action {
+		p := c.address()
+		p.timeout = c.duration("timeout", "how long to wait for the listed nodes and the first election", initTimeout, func(d time.Duration) error {
+			if d <= 0 || d > tenure.MaxWait {
+				return invalid("timeout", d.String(), fmt.Sprintf("more than 0s, at most %v", tenure.MaxWait))
+			}
+			return nil
+		})
+		return p.asks(func(ctx context.Context, client *httpapi.Client) error {
+			result, err := initWhenListening(ctx, client)
+			switch {
+			case err != nil:
+				return err
+			case result.Created:
+				return c.did(result, "created cluster %s", result.ClusterID)
+			}
+			return c.did(result, "cluster %s already exists; nothing changed", result.ClusterID)
+		})
+	},
+}
+
+// initWhenListening retries while it cannot connect, because the nodes may still be starting.
+func initWhenListening(ctx context.Context, client *httpapi.Client) (httpapi.InitResponse, error) {
+	const pause = 200 * time.Millisecond
+	deadline, _ := ctx.Deadline()
+	for {
+		result, err := client.Init(ctx)
+		var network *net.OpError
+		// Stop before the deadline, which would replace the cause.
+		if !errors.As(err, &network) || network.Op != "dial" || time.Until(deadline) < 2*pause {
+			return result, err
+		}
+		select {
+		case <-time.After(pause):
+		case <-ctx.Done():
+			return result, err
+		}
+	}
+}
+
+// bootstrapFlags declares the flags of serve that control when a cluster may start.
+func (c *call) bootstrapFlags(cfg *node.Config) {
+	c.text(flagRow{name: "bootstrap", value: "auto|manual",
+		usage: "whether empty nodes create a cluster automatically or wait for 'tenure init'; use manual in production (default auto)"}, func(text string) error {
+		mode := strings.ToLower(strings.TrimSpace(text))
+		if mode != "auto" && mode != "manual" {
+			return invalid("bootstrap", strconv.Quote(text), "auto or manual")
+		}
+		cfg.ManualBootstrap = mode == "manual"
+		return nil
+	})
+	c.text(flagRow{name: "abandoned-restore", value: "CLUSTER",
+		usage: "start although this restored cluster superseded the node; its nodes and holders must have stopped permanently"}, func(text string) error {
+		cfg.AbandonedRestore = strings.TrimSpace(text)
+		return nil
+	})
+}
