@@ -11,7 +11,8 @@ import (
 func TestImportDirection(t *testing.T) {
 	for dir, allowed := range map[string][]string{
 		"placement": {},
-		"state":     {"", "/internal/fleet/placement"},
+		"keys":      {},
+		"state":     {"", "/internal/fleet/keys", "/internal/fleet/placement"},
 		"task":      {"", "/holder"},
 		"planner":   {"", "/holder", "/internal/fleet/placement", "/internal/fleet/state", "/internal/fleet/task"},
 	} {

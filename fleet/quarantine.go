@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"example.com/tenure"
+	"example.com/tenure/internal/fleet/keys"
 	"example.com/tenure/internal/fleet/state"
 	"example.com/tenure/internal/fleet/task"
 )
@@ -18,7 +19,7 @@ func Unquarantine(ctx context.Context, c Cluster, fleet, tenant string) error {
 		return err
 	}
 	t := state.NewTable(fleet) // without members, so that every trial counts
-	if err := state.Each(ctx, c, t.Trials(), func(v tenure.View) { t.Put(v.Record, time.Time{}) }); err != nil {
+	if err := state.Each(ctx, c, t.Prefix(keys.Trial), func(v tenure.View) { t.Put(v.Record, time.Time{}) }); err != nil {
 		return err
 	}
 	s := t.Suspicion(tenant)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"example.com/tenure/fsm"
+	"example.com/tenure/internal/fleet/keys"
 )
 
 // Limits of [Config.MaxBytes].
@@ -77,11 +78,11 @@ func (l *Log) Apply(index uint64, at time.Time, results []fsm.Result) {
 		if results[i].Code == fsm.Renewed || !e.set(&results[i]) {
 			continue
 		}
-		key := splitKey(e.Key)
+		key := keys.Split(e.Key)
 		e.Reason = l.reasons.observe(key, &e)
-		if key.isTenant() && newTenants {
+		if key.Kind == keys.Tenant && newTenants {
 			l.tenants.open.add(&e)
-		} else if !key.isTenant() && newOthers {
+		} else if key.Kind != keys.Tenant && newOthers {
 			l.others.open.add(&e)
 		}
 	}

@@ -7,6 +7,8 @@ import (
 	"iter"
 	"slices"
 	"time"
+
+	"example.com/tenure/internal/fleet/keys"
 )
 
 // MaxLimit is the largest [Query.Limit].
@@ -77,7 +79,7 @@ func (l *Log) Query(ctx context.Context, q Query, current *Tenure) (Page, error)
 // keyEvents yields the events of a key and the gaps between them, newest first.
 func (l *Log) keyEvents(ctx context.Context, key string, behind bool) iter.Seq[Event] {
 	s := &l.others
-	if splitKey(key).isTenant() {
+	if keys.Split(key).Kind == keys.Tenant {
 		s = &l.tenants
 	}
 	blocks := l.blocks(s)
@@ -124,7 +126,7 @@ func (l *Log) Recent(ctx context.Context, prefix string, limit int, match func(E
 		enough, read := len(events)+limit, 0
 		for b := range l.blocks(s) {
 			for _, e := range slices.Backward(b.decode(prefix)) {
-				if len(events) < enough && !splitKey(e.Key).coordinates() && match(e) {
+				if len(events) < enough && !keys.Split(e.Key).IsMessage() && match(e) {
 					events = append(events, e)
 				}
 			}

@@ -3,25 +3,10 @@ package history
 import (
 	"cmp"
 	"net/url"
-	"slices"
 	"strings"
+
+	"example.com/tenure/internal/fleet/keys"
 )
-
-// A fleetKey is a key split as FLEET/KIND/REST; see internal/fleet/state.
-type fleetKey struct{ fleet, kind, rest string }
-
-func splitKey(key string) (k fleetKey) {
-	k.fleet, key, _ = strings.Cut(key, "/")
-	k.kind, k.rest, _ = strings.Cut(key, "/")
-	return k
-}
-
-func (k fleetKey) isTenant() bool { return k.kind == "t" }
-
-// coordinates reports whether the key is a message between replicas.
-func (k fleetKey) coordinates() bool {
-	return slices.Contains([]string{"m", "plan", "planner", "move", "bar", "unserved", "weight", "mean", "unreachable", "opening", "opened", "probation", "trial", "full", "counts"}, k.kind)
-}
 
 // A subject is the changes that a coordination key explains while it is held. Empty
 // fields match every change.
@@ -36,11 +21,11 @@ type reasons map[subject]explanation
 const maxReasons = 1 << 15
 
 // observe takes the next event and returns the fleet's reason for it, if any.
-func (r reasons) observe(k fleetKey, e *Event) string {
-	if k.isTenant() {
+func (r reasons) observe(k keys.Key, e *Event) string {
+	if k.Kind == keys.Tenant {
 		return r.explain(k, e)
 	}
-	about, reason := k.announces()
+	about, reason := announces(k)
 	switch {
 	case reason == "":
 	case e.To.Owner != "":
@@ -54,34 +39,34 @@ func (r reasons) observe(k fleetKey, e *Event) string {
 	return ""
 }
 
-func (r reasons) explain(k fleetKey, e *Event) string {
+func (r reasons) explain(k keys.Key, e *Event) string {
 	if len(r) == 0 || e.Cause == Takeover || e.Cause == Expired {
 		return ""
 	}
 	return cmp.Or(
-		r[subject{fleet: k.fleet, tenant: k.rest, to: e.To.Owner}].reason,
-		r[subject{fleet: k.fleet, tenant: k.rest, from: e.From.Owner}].reason,
-		r[subject{fleet: k.fleet, from: e.From.Owner}].reason,
+		r[subject{fleet: k.Fleet, tenant: k.Rest, to: e.To.Owner}].reason,
+		r[subject{fleet: k.Fleet, tenant: k.Rest, from: e.From.Owner}].reason,
+		r[subject{fleet: k.Fleet, from: e.From.Owner}].reason,
 	)
 }
 
 // announces returns what a coordination key explains. The reason is empty for other keys.
-func (k fleetKey) announces() (about subject, reason string) {
-	switch k.kind {
-	case "plan": // REPLICA/ID/REASON/TENANT
-		if p := strings.SplitN(k.rest, "/", 4); len(p) == 4 {
-			return subject{fleet: k.fleet, tenant: p[3], to: p[0] + "/" + p[1]}, p[2]
+func announces(k keys.Key) (about subject, reason string) {
+	switch k.Kind {
+	case keys.Plan: // REPLICA/ID/REASON/TENANT
+		if p := strings.SplitN(k.Rest, "/", 4); len(p) == 4 {
+			return subject{fleet: k.Fleet, tenant: p[3], to: p[0] + "/" + p[1]}, p[2]
 		}
-	case "bar": // REPLICA/ID/TENANT
-		if p := strings.SplitN(k.rest, "/", 3); len(p) == 3 {
-			return subject{fleet: k.fleet, tenant: p[2], from: p[0] + "/" + p[1]}, "failed to open or close"
+	case keys.Bar: // REPLICA/ID/TENANT
+		if p := strings.SplitN(k.Rest, "/", 3); len(p) == 3 {
+			return subject{fleet: k.Fleet, tenant: p[2], from: p[0] + "/" + p[1]}, "failed to open or close"
 		}
-	case "retired":
-		return subject{fleet: k.fleet, tenant: k.rest}, "retired"
-	case "m": // OWNER?ATTRIBUTES
-		owner, query, _ := strings.Cut(k.rest, "?")
+	case keys.Retired:
+		return subject{fleet: k.Fleet, tenant: k.Rest}, "retired"
+	case keys.Membership: // OWNER?ATTRIBUTES
+		owner, query, _ := strings.Cut(k.Rest, "?")
 		if attributes, _ := url.ParseQuery(query); attributes.Has("leaving") {
-			return subject{fleet: k.fleet, from: owner}, "leaving"
+			return subject{fleet: k.Fleet, from: owner}, "leaving"
 		}
 	}
 	return subject{}, ""

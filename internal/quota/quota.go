@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"math"
 	"strconv"
-	"strings"
 
 	"example.com/tenure"
 	"example.com/tenure/fsm"
+	"example.com/tenure/internal/fleet/keys"
 )
 
 // A Quota limits the records of a cluster by number or, if Keys is 0, by size. The
@@ -51,7 +51,7 @@ func (q Quota) CheckHeadroom(records int, bytes int64) error {
 // inherited, the records at the start of this leadership, in case the limit was lowered.
 func Admit(key string, records, inherited, limit int) error {
 	inReserve := records-limit < max(limit/20, minReserve) || records-inherited < minReserve
-	if limit == 0 || records < limit || inReserve && coordinates(key) {
+	if limit == 0 || records < limit || inReserve && keys.Split(key).UsesReserve() {
 		return nil
 	}
 	return &tenure.InvalidError{Key: key, Field: "key_count", Value: strconv.Itoa(records + 1),
@@ -61,22 +61,4 @@ func Admit(key string, records, inherited, limit int) error {
 const minReserve = 4096
 
 // IsFleetKey reports whether key has the form of a key of package fleet.
-func IsFleetKey(key string) bool { return fleetKind(key) == "t/" || coordinates(key) }
-
-func coordinates(key string) bool {
-	switch fleetKind(key) {
-	case "planner", "on-demand", "m/", "plan/", "move/", "bar/", "unserved/", "cordon/", "retired/",
-		"full/", "counts/", "weight/", "mean/", "unreachable/", "opening/", "trial/", "opened/", "probation/":
-		return true
-	}
-	return false
-}
-
-// fleetKind returns the second segment of a key, with the slash that follows it.
-func fleetKind(key string) string {
-	_, rest, _ := strings.Cut(key, "/")
-	if i := strings.IndexByte(rest, '/'); i >= 0 {
-		return rest[:i+1]
-	}
-	return rest
-}
+func IsFleetKey(key string) bool { return keys.Split(key).OfFleet() }

@@ -86,7 +86,7 @@ func (p *Planner) propose(ctx context.Context) {
 	}
 	keys := make([]string, len(moves))
 	for i, m := range moves {
-		keys[i] = p.keys.Plan(m.to, m.tenant, m.why)
+		keys[i] = p.keys.Plan(m.to, m.tenant, string(m.why))
 	}
 	ctx, cancel := context.WithTimeout(ctx, p.Work.TTL)
 	defer cancel()

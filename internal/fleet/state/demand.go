@@ -7,25 +7,15 @@ import (
 	"time"
 
 	"example.com/tenure"
+	"example.com/tenure/internal/fleet/keys"
 )
 
 // AttrDemand is the member key parameter of an on-demand replica. Its value is
 // the replica's MaxOpen.
 const AttrDemand = "demand"
 
-// DemandMark is the mark that keeps a fleet in on-demand mode.
-func (k Keys) DemandMark() string { return string(k) + "/on-demand" }
-
-// Full is held by a replica that cannot open another tenant.
-func (k Keys) Full(owner string) string { return string(k) + "/full/" + owner }
-
-// Counts is held by a replica that has evicted tenants or refused requests.
-func (k Keys) Counts(owner string, evictions, refusals uint64) string {
-	return fmt.Sprintf("%s/counts/%s/%d/%d", k, owner, evictions, refusals)
-}
-
 func (t *Table) putCounts(rest string, r tenure.Record) {
-	_, counts := cutOwner(rest)
+	_, counts := keys.CutOwner(rest)
 	var evictions, refusals uint64
 	if _, err := fmt.Sscanf(counts, "%d/%d", &evictions, &refusals); err == nil && r.Held {
 		p := t.Peer(r.Owner)

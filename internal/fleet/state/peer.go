@@ -15,14 +15,6 @@ import (
 	"example.com/tenure/internal/fleet/placement"
 )
 
-// A Member is a running replica of a fleet.
-type Member struct {
-	Replica string
-	Addr    string
-	Version string
-	Leaving bool // its tenants are being handed over
-}
-
 // A Peer is an owner as a table knows it: one incarnation of a replica. It may
 // be none that runs any more.
 type Peer struct {

@@ -1,10 +1,8 @@
 package state
 
 import (
-	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"example.com/tenure"
 )
@@ -12,17 +10,6 @@ import (
 // A crash in a handler or a background goroutine can come from any open tenant.
 // In a crash loop, each tenant is therefore on probation for a while after its
 // Open. Surviving it clears the tenant, so the suspects get fewer with each crash.
-
-// Opened says that a replica has recently opened tenants. n distinguishes its keys.
-func (k Keys) Opened(owner string, n int) string {
-	return fmt.Sprintf("%s/opened/%s/%d", k, owner, n)
-}
-
-// Probation says that a replica has recently opened the tenant, after number-1
-// failed probations.
-func (k Keys) Probation(owner, tenant string, number int, began time.Time) string {
-	return fmt.Sprintf("%s/probation/%s/%d/%d/%s", k, owner, number, began.UnixMilli(), tenant)
-}
 
 // A cohort is the probations of one replica that have the same number.
 type cohort struct {

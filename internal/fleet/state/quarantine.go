@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"example.com/tenure"
+	"example.com/tenure/internal/fleet/keys"
 )
 
 // A process that crashes cannot report why. So replicas write keys before they call
@@ -23,19 +24,6 @@ const (
 	firstQuarantine = 2 * time.Minute
 	maxQuarantine   = 6 * time.Hour
 )
-
-// Opening says that a replica is opening tenants. n distinguishes its keys.
-func (k Keys) Opening(owner string, n int) string {
-	return fmt.Sprintf("%s/opening/%s/%d", k, owner, n)
-}
-
-// Trials is the prefix of all trial keys.
-func (k Keys) Trials() string { return string(k) + "/trial/" }
-
-// Trial says that a replica is opening the tenant, after number-1 failed trials.
-func (k Keys) Trial(owner, tenant string, number int, began time.Time) string {
-	return fmt.Sprintf("%s%s/%d/%d/%s", k.Trials(), owner, number, began.UnixMilli(), tenant)
-}
 
 type trial struct {
 	tenure.Tenure
@@ -51,7 +39,7 @@ type ownerByKey map[string]string
 
 func (m ownerByKey) put(rest string, r tenure.Record) {
 	if delete(m, r.Key); r.Held {
-		m[r.Key], _ = cutOwner(rest)
+		m[r.Key], _ = keys.CutOwner(rest)
 	}
 }
 
@@ -69,7 +57,7 @@ func (m trialsByTenant) put(name string, t trial, held bool) {
 
 // parseTrial parses a trial or probation key.
 func parseTrial(rest string, r tenure.Record) (tenant string, t trial, ok bool) {
-	owner, rest := cutOwner(rest)
+	owner, rest := keys.CutOwner(rest)
 	var number int
 	var began int64
 	parts := strings.SplitN(rest, "/", 3)

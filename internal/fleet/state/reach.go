@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"example.com/tenure"
+	"example.com/tenure/internal/fleet/keys"
 )
 
 const (
@@ -15,15 +16,10 @@ const (
 	reportsNeeded = 2
 )
 
-// Unreachable is held by a reporter that cannot reach the target.
-func (k Keys) Unreachable(reporter, target string) string {
-	return string(k) + "/unreachable/" + reporter + "/" + target
-}
-
 type report struct{ reporter, target string }
 
 func (t *Table) putReport(rest string, r tenure.Record, now time.Time) {
-	_, target := cutOwner(rest)
+	_, target := keys.CutOwner(rest)
 	if delete(t.reports, report{r.Owner, target}); r.Held {
 		t.reports[report{r.Owner, target}] = struct{}{}
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"example.com/tenure"
+	"example.com/tenure/internal/fleet/keys"
 	"example.com/tenure/internal/fleet/placement"
 )
 
@@ -145,50 +146,51 @@ func (t *Table) List(v tenure.View, now time.Time) {
 // Put takes in a record as it stands. It returns the tenant that it is about,
 // if it is about one.
 func (t *Table) Put(r tenure.Record, now time.Time) *Tenant {
-	kind, rest, _ := strings.Cut(r.Key[len(t.Keys)+1:], "/")
+	key := keys.Split(r.Key)
+	kind, rest := key.Kind, key.Rest
 	switch kind {
-	case "cordon", "retired", "bar", "full":
+	case keys.Cordon, keys.Retired, keys.Bar, keys.Full:
 		t.Revision++
 	}
 	switch kind {
-	case "t":
+	case keys.Tenant:
 		return t.putTenant(rest, r, now)
-	case "m":
+	case keys.Membership:
 		t.putMember(rest, r, now)
-	case "planner":
+	case keys.Planner:
 		t.planner = nil
 		if r.Held {
 			t.planner = t.Peer(r.Owner)
 		}
-	case "on-demand": // held or not, because a restore frees every key
+	case keys.OnDemand: // held or not, because a restore frees every key
 		t.Marked = true
 		t.SetOnDemand()
-	case "full":
+	case keys.Full:
 		t.Peer(r.Owner).Full = r.Held
-	case "weight", "mean":
+	case keys.Weight, keys.Mean:
 		t.weights.put(kind, rest, r, now)
-	case "opening":
+	case keys.Opening:
 		t.openings.put(rest, r)
-	case "opened":
+	case keys.Opened:
 		t.opened.put(rest, r)
-	case "probation":
+	case keys.Probation:
 		return t.putProbation(rest, r)
-	case "trial":
+	case keys.Trial:
 		return t.putTrial(rest, r)
-	case "unreachable":
+	case keys.Unreachable:
 		t.putReport(rest, r, now)
-	case "counts":
+	case keys.Counts:
 		t.putCounts(rest, r)
-	case "cordon":
+	case keys.Cordon:
 		note(t.cordons, rest, r)
 		t.MembersChanged = now
 		t.reviewReach(now)
-	case "retired":
+	case keys.Retired:
 		n := t.Tenant(rest)
 		n.disturb().Retired = r.Held && !t.OnDemand
 		t.updateOrphan(n, now)
 		return n
-	case "move":
+	case keys.Move:
 		n := t.Tenant(rest)
 		u := n.disturb()
 		if r.Held {
@@ -197,9 +199,9 @@ func (t *Table) Put(r tenure.Record, now time.Time) *Tenant {
 			u.Taker = nil
 		}
 		return n
-	case "plan":
+	case keys.Plan:
 		return t.putPlan(rest, r)
-	case "unserved":
+	case keys.Unserved:
 		since, name, _ := strings.Cut(rest, "/")
 		if second, err := strconv.ParseInt(since, 10, 64); err == nil {
 			u := t.Tenant(name).disturb()
@@ -207,8 +209,8 @@ func (t *Table) Put(r tenure.Record, now time.Time) *Tenant {
 				u.Lost, u.lister = time.Unix(second, 0), t.Peer(r.Owner)
 			}
 		}
-	case "bar":
-		owner, name := cutOwner(rest)
+	case keys.Bar:
+		owner, name := keys.CutOwner(rest)
 		n, by := t.Tenant(name), t.Peer(owner)
 		u := n.disturb()
 		u.Barred = slices.DeleteFunc(u.Barred, func(p *Peer) bool { return p == by })
@@ -259,7 +261,7 @@ func (t *Table) putTenant(name string, r tenure.Record, now time.Time) *Tenant {
 }
 
 func (t *Table) putPlan(rest string, r tenure.Record) *Tenant {
-	owner, rest := cutOwner(rest)
+	owner, rest := keys.CutOwner(rest)
 	why, name, ok := strings.Cut(rest, "/")
 	if !ok {
 		return nil

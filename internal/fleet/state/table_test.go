@@ -132,7 +132,7 @@ func TestPlans(t *testing.T) {
 	for _, owner := range []string{"r1/a", "r2/b"} {
 		table.Put(tenure.Record{Key: k.Member(owner, Member{}, nil), Owner: owner, Epoch: 1, Held: true}, now)
 	}
-	plan := tenure.Record{Key: k.Plan("r2/b", "a/b", placement.Leaving), Owner: "r1/a", Epoch: 1, Held: true}
+	plan := tenure.Record{Key: k.Plan("r2/b", "a/b", string(placement.Leaving)), Owner: "r1/a", Epoch: 1, Held: true}
 	served := tenure.Record{Key: k.Tenant("a/b"), Owner: "r1/a", Epoch: 1, Held: true}
 	stands := func(when string, want bool) {
 		to, why := table.Tenant("a/b").Proposed()

@@ -2,29 +2,19 @@ package state
 
 import (
 	"cmp"
-	"fmt"
 	"maps"
 	"strconv"
 	"strings"
 	"time"
 
 	"example.com/tenure"
+	"example.com/tenure/internal/fleet/keys"
 	"example.com/tenure/internal/fleet/placement"
 )
 
 // Only the planner reads the tenant list, but every replica needs weights after a
 // crash. So the planner publishes a summary: the weights of the heaviest tenants,
 // and for each replica the mean weight of its other tenants.
-
-// Weight is the key that states the weight of a heavy tenant.
-func (k Keys) Weight(tenant string, weight int64) string {
-	return fmt.Sprintf("%s/weight/%d/%s", k, weight, tenant)
-}
-
-// Mean is the key that states the mean weight of a replica's other tenants.
-func (k Keys) Mean(owner string, weight int64) string {
-	return fmt.Sprintf("%s/mean/%d/%s", k, weight, owner)
-}
 
 // weightLinger is how long a released weight still counts. The keys of a crashed
 // planner can be released together with its tenants.
@@ -40,13 +30,13 @@ type publishedWeight struct {
 	released time.Time // zero while the key is held
 }
 
-func (w publishedWeights) put(kind, rest string, r tenure.Record, now time.Time) {
+func (w publishedWeights) put(kind keys.Kind, rest string, r tenure.Record, now time.Time) {
 	number, name, _ := strings.Cut(rest, "/")
 	weight, err := strconv.ParseInt(number, 10, 64)
 	if err != nil || weight < 1 {
 		return
 	}
-	published := publishedWeight{mean: kind == "mean", name: name, weight: weight}
+	published := publishedWeight{mean: kind == keys.Mean, name: name, weight: weight}
 	if !r.Held {
 		published.released = now
 	}
