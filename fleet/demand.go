@@ -3,13 +3,11 @@ package fleet
 import (
 	"cmp"
 	"context"
-	"errors"
 	"strconv"
 	"time"
 
 	"example.com/tenure"
-	"example.com/tenure/holder"
-	"example.com/tenure/internal/fleet/task"
+	"example.com/tenure/internal/fleet/local"
 )
 
 // A Demand configures [OnDemand].
@@ -36,7 +34,7 @@ const (
 
 // ErrFull says that every replica has MaxOpen busy tenants. The request was not
 // executed and is safe to retry. The error also matches [tenure.ErrUnavailable].
-var ErrFull = errors.New("every replica has MaxOpen busy tenants; retry, raise MaxOpen or add replicas")
+var ErrFull = local.ErrFull
 
 // OnDemand returns tenants that are opened by their first request and closed
 // when idle. A sleeping tenant costs neither the cluster nor the replicas
@@ -49,21 +47,8 @@ func OnDemand(d Demand) Tenants {
 	return Tenants{demand: &d}
 }
 
-// A demand is a replica's state in on-demand mode. The fleet's lock guards it.
-type demand struct {
-	Demand
-	checking            chan struct{} // one token per running call of Exists
-	filled              chan struct{} // holds a token if full was set
-	slots               slots
-	full                bool // a tenant found no slot, and none has become available since
-	evictions, refusals uint64
-}
-
-// maxChecking limits the concurrent calls of Exists.
-const maxChecking = 64
-
-// newDemand returns nil for a fleet that is not on-demand.
-func newDemand(d *Demand) (*demand, error) {
+// validate returns nil for a fleet that is not on-demand.
+func (d *Demand) validate() (*local.Demand, error) {
 	switch {
 	case d == nil:
 		return nil, nil
@@ -72,89 +57,5 @@ func newDemand(d *Demand) (*demand, error) {
 	case d.MaxOpen < 1:
 		return nil, &tenure.InvalidError{Field: "max_open", Value: strconv.Itoa(d.MaxOpen), Bound: "at least 1, or 0 for the default"}
 	}
-	return &demand{
-		Demand: *d, checking: make(chan struct{}, maxChecking), filled: make(chan struct{}, 1),
-		slots: slots{limit: d.MaxOpen, taken: make(map[string]*slot)},
-	}, nil
-}
-
-// leaseOptions are the options of every tenant lease.
-func (f *Fleet[T]) leaseOptions() holder.Option {
-	if f.demand != nil {
-		return holder.Presence | holder.Unrecorded
-	}
-	return holder.Presence
-}
-
-// wakeTenant opens a sleeping tenant for the requests that wait for it.
-func (f *Fleet[T]) wakeTenant(ctx context.Context, name string, t *taking) error {
-	if err := f.checkExists(ctx, name); err != nil {
-		return err
-	}
-	wanted := func() bool {
-		return f.waiting[name].requests > 0 && f.waiting[name].deletes == 0 && f.isMe(f.table.Nominee(name))
-	}
-	if err := f.reserve(ctx, name, t, wanted); err != nil {
-		return err
-	}
-	lease, err := f.acquireSleeping(ctx, name)
-	if err != nil {
-		return err
-	}
-	if err = f.open(name, lease); err == nil {
-		f.metrics.Woke()
-	}
-	return err
-}
-
-// checkExists returns a refusal unless Exists accepts the name.
-func (f *Fleet[T]) checkExists(taking context.Context, name string) error {
-	d := f.demand
-	if d.Exists == nil {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(taking, f.cfg.Patience)
-	defer cancel()
-	result := make(chan error, 1)
-	select {
-	case d.checking <- struct{}{}:
-		f.work.Go(func() {
-			defer func() { <-d.checking }()
-			exists, err := task.Guard("Exists", func() (bool, error) { return d.Exists(ctx, name) })
-			if err == nil && !exists {
-				err = ErrNoTenant
-			}
-			result <- err
-		})
-	case <-ctx.Done():
-	}
-	var err error
-	select {
-	case err = <-result:
-	case <-ctx.Done():
-		err = ctx.Err()
-	}
-	if err == nil || taking.Err() != nil {
-		return taking.Err()
-	}
-	return &refusal{"Exists failed", err}
-}
-
-// acquireSleeping acquires the lease of a tenant that no replica serves. It
-// queues only behind an owner that is overdue or cannot serve the tenant.
-func (f *Fleet[T]) acquireSleeping(ctx context.Context, name string) (*holder.Lease, error) {
-	acquire := f.holder.Acquire
-	f.mu.Lock()
-	if t := f.table.Lookup(name); t != nil && t.Owner != nil && !t.Served() {
-		acquire = f.holder.AcquireWait
-	}
-	f.mu.Unlock()
-	lease, err := acquire(ctx, f.keys.Tenant(name), f.leaseOptions())
-	switch {
-	case errors.Is(err, tenure.ErrHeld):
-		task.Sleep(ctx, collect) // the watch is about to name the winner
-	case err != nil && !errors.Is(ctx.Err(), context.Canceled):
-		err = &refusal{"the tenant's lease could not be acquired", err}
-	}
-	return lease, err
+	return (*local.Demand)(d), nil
 }

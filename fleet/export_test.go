@@ -9,9 +9,9 @@ type Sizes struct{ Tenants, Peers, Slots, Other int }
 func (f *Fleet[T]) Sizes() Sizes {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	records, slots := f.tenants.Sizes()
 	return Sizes{
 		Tenants: f.table.Len(), Peers: reflect.ValueOf(f.table).Elem().FieldByName("peers").Len(),
-		Slots: f.demand.slots.byUse.Len() + f.demand.slots.queue.Len(),
-		Other: len(f.changes) + len(f.failures) + len(f.waiting) + len(f.bars) + len(f.taking) + len(f.openTenants),
+		Slots: slots, Other: records,
 	}
 }

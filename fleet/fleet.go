@@ -7,11 +7,11 @@ import (
 	"net/url"
 	"strconv"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"example.com/tenure"
 	"example.com/tenure/holder"
+	"example.com/tenure/internal/fleet/local"
 	"example.com/tenure/internal/fleet/planner"
 	"example.com/tenure/internal/fleet/state"
 	"example.com/tenure/internal/fleet/stats"
@@ -38,36 +38,17 @@ type Fleet[T any] struct {
 	reannounce   chan struct{} // holds a token if attrs have changed
 	work         *task.Group
 	planner      *planner.Planner
-	openers      *task.Pool // for tenants that arrive in bulk
-	closers      *task.Pool
-	tenantLog    *task.SummaryLog
-	arriving     atomic.Int32  // tenants that were handed over and are not open yet
-	woken        chan struct{} // holds a token if there may be tenants to take
-	opening      chan struct{} // as many places as tenants may be opened at once
+	tenants      *local.Tenants[T]
 
-	mu          sync.Mutex
-	table       *state.Table
-	attrs       url.Values // extra parameters of the member key
-	leftAt      time.Time  // when the replica began to leave
-	joined      bool       // the mode was checked, so the replica may take tenants
-	demand      *demand    // nil unless the tenants are OnDemand
-	waiting     map[string]waiters
-	bars        map[string]int       // that this replica holds, by tenant
-	expiring    map[string]time.Time // when leases that could not be released are free, by tenant
-	opens       int                  // successful calls of Open so far
-	crashWatch  crashWatch
-	watching    tenure.Watch  // that the table is kept by; nil while it is made anew
-	ready       chan struct{} // closed once the table is there
-	openTenants map[string]*tenancy[T]
-	taking      map[string]*taking
-	warming     map[string]bool          // tenants whose Warm has not returned, whatever became of their taking
-	granted     []tenure.Tenure          // that were acquired for this replica, to be adopted
-	failures    map[string]int           // to open a tenant, in a row
-	changes     map[string]chan struct{} // closed when something about a tenant changes
+	mu       sync.Mutex // also guards the records of tenants
+	table    *state.Table
+	attrs    url.Values    // extra parameters of the member key
+	watching tenure.Watch  // that the table is kept by; nil while it is made anew
+	ready    chan struct{} // closed once the table is there
 }
 
 // ErrClosed is the cause of what a closed fleet returns.
-var ErrClosed = errors.New("the fleet is closed")
+var ErrClosed = local.ErrClosed
 
 // Join makes this process a replica of a fleet. It returns once the others can
 // see it, and tenants come from then on; Close ends it. While the lease cluster
@@ -77,20 +58,16 @@ func Join[T any](ctx context.Context, cfg Config[T]) (*Fleet[T], error) {
 	if err != nil {
 		return nil, err
 	}
-	f := &Fleet[T]{
-		cfg: cfg, keys: state.Keys(cfg.Name), woken: make(chan struct{}, 1), opening: make(chan struct{}, mostOpening),
-		table: state.NewTable(cfg.Name), ready: make(chan struct{}), openTenants: make(map[string]*tenancy[T]), taking: make(map[string]*taking), warming: make(map[string]bool),
-		attrs: url.Values{state.AttrProtocol: {state.Protocol}}, reannounce: make(chan struct{}, 1),
-		waiting: make(map[string]waiters), bars: make(map[string]int),
-		expiring:   make(map[string]time.Time),
-		crashWatch: crashWatch{suspect: make(chan struct{}, 1)},
-		failures:   make(map[string]int), changes: make(map[string]chan struct{}),
-	}
-	if f.demand, err = newDemand(cfg.Tenants.demand); err != nil {
+	demand, err := cfg.Tenants.demand.validate()
+	if err != nil {
 		return nil, err
 	}
-	if f.demand != nil {
-		f.attrs.Set(state.AttrDemand, strconv.Itoa(f.demand.MaxOpen))
+	f := &Fleet[T]{
+		cfg: cfg, keys: state.Keys(cfg.Name), table: state.NewTable(cfg.Name), ready: make(chan struct{}),
+		attrs: url.Values{state.AttrProtocol: {state.Protocol}}, reannounce: make(chan struct{}, 1),
+	}
+	if demand != nil {
+		f.attrs.Set(state.AttrDemand, strconv.Itoa(demand.MaxOpen))
 	}
 	if cfg.Open != nil {
 		f.holder, err = holder.New(holder.Config{
@@ -106,9 +83,12 @@ func Join[T any](ctx context.Context, cfg Config[T]) (*Fleet[T], error) {
 	f.drained, f.markDrained = context.WithCancel(f.life)
 	f.initPeers()
 	f.work = &task.Group{Life: f.life, TTL: cfg.TTL, Patience: cfg.Patience}
-	f.openers = &task.Pool{Group: f.work, Size: 4 * mostOpening, Stall: cfg.Patience, Shared: &f.mu}
-	f.closers = &task.Pool{Group: f.work, Size: maxClosing, Stall: cfg.Patience / 50, Shared: &f.mu}
-	f.tenantLog = &task.SummaryLog{Group: f.work, Logger: cfg.Logger}
+	f.tenants = local.New(local.Config[T]{
+		Service: local.Callbacks[T]{Warm: cfg.Warm, Open: cfg.Open, Close: cfg.Close, Erase: cfg.Erase},
+		Store:   cfg.Cluster, Holder: f.holder, Me: f.me, Table: f.table, Mu: &f.mu, Work: f.work, Leaving: f.leaving,
+		Metrics: &f.metrics, Logger: cfg.Logger, OpenTimeout: cfg.OpenTimeout, MoveTime: cfg.moveTime(),
+		Demand: demand, MayBeListed: cfg.Tenants.filter(), Elsewhere: refer,
+	})
 	f.planner = planner.New(planner.Config{
 		Store: cfg.Cluster, Holder: f.holder, Table: f.table, Mu: &f.mu, Work: f.work, Logger: cfg.Logger,
 		List: cfg.Tenants.source(), Every: cfg.Tenants.every, Quiet: cfg.Quiet, MoveTime: cfg.moveTime(),
@@ -148,18 +128,14 @@ func (f *Fleet[T]) startServing(ctx context.Context) error {
 	if err := f.checkMode(ctx); err != nil {
 		return err
 	}
-	f.work.Go(f.takeOrphans)
-	f.work.Go(f.checkLeases)
 	f.work.Go(f.watchReach)
 	f.work.Go(func() { f.planner.Run(f.leaving) })
-	if f.demand != nil {
-		f.work.Go(f.publishCapacity)
+	if f.cfg.Tenants.demand != nil {
 		f.work.Go(f.watchMode)
-		f.beginOpening() // for the replica's whole life, so that a wake costs one commit
 	}
+	f.tenants.Start()
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.joined = true
 	f.reconcileAll()
 	return nil
 }
@@ -172,10 +148,7 @@ func (f *Fleet[T]) Close() error {
 	f.leave()
 	f.mu.Lock()
 	f.end(ErrClosed) // with the lock held: nobody who sees that it has not ended starts more work
-	for _, p := range f.openTenants {
-		p.cancel(ErrClosed)
-		f.giveUp(p, nil)
-	}
+	f.tenants.Stop()
 	f.mu.Unlock()
 	done := make(chan struct{})
 	go func() {
@@ -222,7 +195,7 @@ func (f *Fleet[T]) Owner(tenant string) (Owner, bool) {
 	if t == nil || !t.Served() {
 		return Owner{}, false
 	}
-	o := Owner{Replica: t.Owner.Replica, Addr: t.Owner.Addr, Here: t.Owner.Owner == f.me && f.openTenants[tenant] != nil, Age: -1}
+	o := Owner{Replica: t.Owner.Replica, Addr: t.Owner.Addr, Here: t.Owner.Owner == f.me && f.tenants.IsOpen(tenant), Age: -1}
 	if f.watching != nil {
 		o.Age = f.watching.Age()
 	}

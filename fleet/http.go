@@ -9,6 +9,7 @@ import (
 	"example.com/tenure"
 	"example.com/tenure/holder"
 	"example.com/tenure/internal/fleet/httpproxy"
+	"example.com/tenure/internal/fleet/local"
 )
 
 // PathValue returns a function for [Fleet.Handle] that finds the tenant in a
@@ -114,7 +115,7 @@ func forwardHTTP(x *httpproxy.Exchange) func(context.Context, Hop) (Outcome, err
 
 // again reports whether a client should try again.
 func again(err error) bool {
-	return errors.Is(err, tenure.ErrFenced) || errors.Is(err, tenure.ErrUnavailable) || errors.Is(err, ErrBroken) || errors.Is(err, errMoved) || errors.Is(err, ErrClosed)
+	return errors.Is(err, tenure.ErrFenced) || errors.Is(err, tenure.ErrUnavailable) || errors.Is(err, ErrBroken) || errors.Is(err, local.ErrMoved) || errors.Is(err, ErrClosed)
 }
 
 // httpError returns the response for a failed request. It hides the text of the

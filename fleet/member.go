@@ -5,6 +5,7 @@ import (
 
 	"example.com/tenure"
 	"example.com/tenure/holder"
+	"example.com/tenure/internal/fleet/local"
 	"example.com/tenure/internal/fleet/state"
 	"example.com/tenure/internal/fleet/task"
 )
@@ -14,8 +15,8 @@ import (
 // when the others can see it and it has seen them, or why that will never be.
 func (f *Fleet[T]) announce(announced chan<- error) {
 	options := task.Sign
-	if f.demand != nil {
-		options = f.leaseOptions() // fails unless the cluster is finalized
+	if f.cfg.Tenants.demand != nil {
+		options = local.DemandOptions // fails unless the cluster is finalized
 	}
 	var before *holder.Lease
 	for f.life.Err() == nil {
@@ -77,13 +78,5 @@ func (f *Fleet[T]) setAttr(name, value string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.attrs.Set(name, value)
-	signal(f.reannounce)
-}
-
-// signal leaves a token in a channel of capacity one.
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
+	task.Signal(f.reannounce)
 }

@@ -20,7 +20,7 @@ import (
 func (f *Fleet[T]) checkMode(ctx context.Context) error {
 	f.mu.Lock()
 	for !f.table.Peer(f.me).Runs() {
-		changed := f.nextChange("")
+		changed := f.tenants.AnyChange()
 		f.mu.Unlock()
 		select {
 		case <-changed:
@@ -31,7 +31,7 @@ func (f *Fleet[T]) checkMode(ctx context.Context) error {
 	}
 	marked, mixed := f.table.Marked, f.table.Mixed()
 	f.mu.Unlock()
-	if marked && f.demand == nil {
+	if marked && f.cfg.Tenants.demand == nil {
 		return &tenure.InvalidError{Field: "tenants", Value: "not on-demand", Bound: "fleet.OnDemand, because the fleet has used it and cannot switch back"}
 	}
 	for {
@@ -46,7 +46,7 @@ func (f *Fleet[T]) checkMode(ctx context.Context) error {
 // claimMode checks that members in the other mode are dead, and sets the on-demand mark.
 func (f *Fleet[T]) claimMode(ctx context.Context, marked, mixed bool) error {
 	if mixed {
-		other, err := state.OtherMode(ctx, f.cfg.Cluster, f.cfg.Name, f.demand != nil)
+		other, err := state.OtherMode(ctx, f.cfg.Cluster, f.cfg.Name, f.cfg.Tenants.demand != nil)
 		if err != nil {
 			return err
 		}
@@ -57,7 +57,7 @@ func (f *Fleet[T]) claimMode(ctx context.Context, marked, mixed bool) error {
 			}
 		}
 	}
-	if f.demand == nil || marked {
+	if f.cfg.Tenants.demand == nil || marked {
 		return nil
 	}
 	return state.Mark(ctx, f.cfg.Cluster, f.cfg.Name, f.keys.DemandMark())
@@ -67,7 +67,7 @@ func (f *Fleet[T]) claimMode(ctx context.Context, marked, mixed bool) error {
 // themselves. It also sets the mark again in a cluster that has lost it.
 func (f *Fleet[T]) watchMode() {
 	var logged []string
-	for task.Sleep(f.life, f.cfg.TTL/tendings); f.life.Err() == nil; task.Sleep(f.life, f.cfg.TTL/tendings) {
+	for task.Sleep(f.life, f.cfg.TTL/3); f.life.Err() == nil; task.Sleep(f.life, f.cfg.TTL/3) {
 		var wrong []string
 		f.mu.Lock()
 		for _, p := range f.table.Running() {

@@ -2,10 +2,10 @@ package fleet
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"example.com/tenure/internal/fleet/link"
+	"example.com/tenure/internal/fleet/local"
 	"example.com/tenure/internal/fleet/state"
 	"example.com/tenure/internal/tenanterr"
 )
@@ -35,6 +35,13 @@ func elsewhere(tenant string, p *state.Peer) *ElsewhereError {
 	return &ElsewhereError{Tenant: tenant, Owner: Owner{Replica: p.Replica, Addr: p.Addr}, gone: p.Gone(), id: p.Owner, advert: link.Advert(p.Attrs.Get(advertAttr))}
 }
 
+// refer returns the error for a request that another replica must serve.
+func refer(r local.Referral) error {
+	err := elsewhere(r.Tenant, r.To)
+	err.isNew, err.decides = r.New, r.Decides
+	return err
+}
+
 // Error names the tenant, and the replica to ask.
 func (e *ElsewhereError) Error() string {
 	return fmt.Sprintf("%s: served by %s: send the request to %s", e.Tenant, e.Owner.Replica, e.Owner.Addr)
@@ -55,27 +62,9 @@ func (e *ElsewhereError) Error() string {
 // The context that work gets is ctx, ended also with the lease, and when the
 // tenant has to move and has waited for it long enough.
 func (f *Fleet[T]) Do(ctx context.Context, tenant string, work func(ctx context.Context, t T) error) error {
-	p, err := f.resolve(ctx, &query{tenant: tenant})
+	request, err := f.tenants.Enter(ctx, &local.Query{Tenant: tenant})
 	if err != nil {
 		return err
 	}
-	return f.do(ctx, p, work)
+	return request.Run(work)
 }
-
-func (f *Fleet[T]) do(ctx context.Context, p *openTenant[T], work func(ctx context.Context, t T) error) error {
-	defer p.leave()
-	request := &requestContext{Context: ctx, tenant: p.tenant, lease: p.lease, tenancy: p.ctx}
-	defer request.end()
-	err := p.lease.Do(ctx, func(context.Context) error { return work(request, p.value) })
-	if cause := context.Cause(p.ctx); err != nil && cause != nil && !errors.Is(err, cause) { // a database says only that it was cancelled
-		err = fmt.Errorf("%w: %w", cause, err)
-	}
-	if errors.Is(err, ErrBroken) {
-		f.reopen(p)
-	}
-	return err
-}
-
-// inside is the key of a context that belongs to a request of the tenant. The
-// zero value stands for any tenant.
-type inside struct{ tenant string }

@@ -8,6 +8,7 @@ import (
 	"example.com/tenure"
 	"example.com/tenure/holder"
 	"example.com/tenure/internal/fleet/link"
+	"example.com/tenure/internal/fleet/local"
 )
 
 // The pause between attempts to forward a call doubles from firstPause to
@@ -59,15 +60,15 @@ func (f *Fleet[T]) Route(ctx context.Context, c Call[T]) (Outcome, error) {
 	if c.Serve == nil && !c.Delete {
 		return NotExecuted, &tenure.InvalidError{Field: "serve", Value: "nil", Bound: "a function that runs the call"}
 	}
-	q := &query{tenant: c.Tenant, route: c.Method}
+	q := &local.Query{Tenant: c.Tenant, Route: c.Method}
 	for pause := firstPause; ; pause = min(2*pause, longestPause) {
 		outcome, err := f.runHere(ctx, q, c)
 		to, moved := err.(*ElsewhereError)
 		if outcome != NotExecuted || !moved || c.Forward == nil {
 			return outcome, err
 		}
-		if q.deadline.IsZero() {
-			q.deadline = time.Now().Add(f.cfg.Patience)
+		if q.Deadline.IsZero() {
+			q.Deadline = time.Now().Add(f.cfg.Patience)
 		}
 		f.metrics.Forwarded()
 		outcome, err = c.Forward(ctx, Hop{Owner: to.Owner, to: to, local: &f.peers.local})
@@ -78,7 +79,7 @@ func (f *Fleet[T]) Route(ctx context.Context, c Call[T]) (Outcome, error) {
 			f.noteForwardFailure(to, outcome, err)
 		}
 		if outcome != NotExecuted {
-			return Unknown, &tenure.UnavailableError{Key: q.tenant, MaybeApplied: true, Reason: "no valid response from replica " + to.Owner.Replica, Err: err}
+			return Unknown, &tenure.UnavailableError{Key: q.Tenant, MaybeApplied: true, Reason: "no valid response from replica " + to.Owner.Replica, Err: err}
 		}
 		if errors.Is(err, tenure.ErrUnavailable) {
 			return NotExecuted, err
@@ -88,15 +89,15 @@ func (f *Fleet[T]) Route(ctx context.Context, c Call[T]) (Outcome, error) {
 			if err != nil {
 				reason += " (" + err.Error() + ")" // as text: a stale ErrNoTenant must not match
 			}
-			return NotExecuted, &tenure.UnavailableError{Key: q.tenant, Reason: reason, Err: stopped}
+			return NotExecuted, &tenure.UnavailableError{Key: q.Tenant, Reason: reason, Err: stopped}
 		}
 	}
 }
 
 // runHere runs a call on this replica, or returns NotExecuted and the reason.
-func (f *Fleet[T]) runHere(ctx context.Context, q *query, c Call[T]) (Outcome, error) {
+func (f *Fleet[T]) runHere(ctx context.Context, q *local.Query, c Call[T]) (Outcome, error) {
 	if c.Delete {
-		err := f.delete(ctx, q)
+		err := f.tenants.Delete(ctx, q)
 		switch err := err.(type) { // errors of Erase are wrapped, and do not match
 		case *ElsewhereError:
 			return NotExecuted, err
@@ -107,11 +108,11 @@ func (f *Fleet[T]) runHere(ctx context.Context, q *query, c Call[T]) (Outcome, e
 		}
 		return outcomeOf(err), err
 	}
-	p, err := f.resolve(ctx, q)
+	request, err := f.tenants.Enter(ctx, q)
 	if err != nil {
 		return NotExecuted, err
 	}
-	err = f.do(ctx, p, func(ctx context.Context, t T) error { return c.Serve(ctx, t, p.lease) })
+	err = request.Run(func(ctx context.Context, t T) error { return c.Serve(ctx, t, request.Lease()) })
 	return outcomeOf(err), err
 }
 
@@ -124,15 +125,15 @@ func outcomeOf(err error) Outcome {
 }
 
 // pause waits before the next attempt. It returns an error if there is to be none.
-func (f *Fleet[T]) pause(ctx context.Context, q *query, tried *ElsewhereError, d time.Duration) error {
-	left := time.Until(q.deadline)
+func (f *Fleet[T]) pause(ctx context.Context, q *local.Query, tried *ElsewhereError, d time.Duration) error {
+	left := time.Until(q.Deadline)
 	if left <= 0 {
 		return context.DeadlineExceeded
 	}
 	var changed <-chan struct{}
 	if !tried.isNew { // a name that never gets a record would leave its channel behind
 		f.mu.Lock()
-		changed = f.nextChange(q.tenant)
+		changed = f.tenants.NextChange(q.Tenant)
 		f.mu.Unlock()
 	}
 	select {

@@ -171,7 +171,7 @@ func (f *Fleet[T]) gauges() stats.Gauges {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	s := f.table.Status()
-	g := stats.Gauges{Open: len(f.openTenants), Unserved: len(s.Unserved), Quarantined: len(s.Quarantined)}
+	g := stats.Gauges{Open: f.tenants.OpenCount(), Unserved: len(s.Unserved), Quarantined: len(s.Quarantined)}
 	for _, r := range s.Replicas {
 		if r.Unreachable {
 			g.Unreachable++

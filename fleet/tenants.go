@@ -54,6 +54,14 @@ func (t Tenants) source() func(context.Context) ([]planner.Tenant, error) {
 	}
 }
 
+// filter returns mayHave, or nil if there is no list.
+func (t Tenants) filter() func(string, bool) bool {
+	if t.list == nil {
+		return nil
+	}
+	return t.mayHave
+}
+
 // mayHave reports whether a tenant that is not placed may be listed all the same.
 func (t Tenants) mayHave(name string, listPlaced bool) bool {
 	if t.fixed == nil {

@@ -4,11 +4,13 @@ package task
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"runtime/debug"
 	"sync"
 	"time"
 
+	"example.com/tenure"
 	"example.com/tenure/holder"
 )
 
@@ -91,5 +93,26 @@ func Sleep(ctx context.Context, d time.Duration) {
 	select {
 	case <-timer.C:
 	case <-ctx.Done():
+	}
+}
+
+// Insist repeats a call while the cluster is unavailable, until the replica closes.
+func (g *Group) Insist(call func(context.Context) error) {
+	for {
+		ctx, cancel := g.Finishing()
+		err := call(ctx)
+		cancel()
+		if !errors.Is(err, tenure.ErrUnavailable) || g.Life.Err() != nil {
+			return
+		}
+		Sleep(g.Life, Retry)
+	}
+}
+
+// Signal leaves a token in a channel of capacity one.
+func Signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
 	}
 }

@@ -1,4 +1,4 @@
-package fleet
+package local
 
 import (
 	"context"
@@ -14,6 +14,9 @@ type admission struct {
 	newest *request  // head of the list of running requests
 	used   time.Time // when the last request finished
 	held   *hold     // nil while requests enter freely
+
+	finished uint64        // requests so far
+	busy     time.Duration // the sum of their durations
 }
 
 // A request is an element of an admission's list.
@@ -50,21 +53,21 @@ const (
 // stallsBeforeAll is the number of checks without progress that lead to admitAll.
 const stallsBeforeAll = 4
 
-func (h *hold) admits(ctx context.Context, q *query) bool {
+func (h *hold) admits(ctx context.Context, q *Query) bool {
 	switch {
-	case ctx.Value(inside{q.tenant}) != nil:
+	case ctx.Value(inside{q.Tenant}) != nil:
 		return true
 	case h.relief == admitNone || q.waiting.IsZero() || !q.waiting.Before(h.cutoff):
 		return false
-	case h.relief == admitAll || ctx.Value(inside{}) != nil:
+	case h.relief == admitAll || Nested(ctx):
 		return true
 	}
-	return h.relief == admitCallees && !slices.Contains(h.callers, q.route)
+	return h.relief == admitCallees && !slices.Contains(h.callers, q.Route)
 }
 
 // enter adds r to the running requests, unless it has to wait. Once a held
 // tenant is quiet, nothing enters.
-func (a *admission) enter(ctx context.Context, q *query, r *request) bool {
+func (a *admission) enter(ctx context.Context, q *Query, r *request) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if h := a.held; h != nil {
@@ -92,9 +95,9 @@ func (a *admission) leave(r *request) {
 	} else {
 		a.newest = r.older
 	}
-	if a.newest == nil {
-		a.used = time.Now()
-	}
+	a.used = time.Now()
+	a.finished++
+	a.busy += a.used.Sub(r.began)
 	if h := a.held; h != nil {
 		h.stalls = 0
 		if a.newest == nil && h.quiet != nil {

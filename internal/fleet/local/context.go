@@ -1,4 +1,4 @@
-package fleet
+package local
 
 import (
 	"context"
@@ -7,6 +7,16 @@ import (
 
 	"example.com/tenure/holder"
 )
+
+// inside is the key of a context that belongs to a request of the tenant. The zero
+// value stands for any tenant.
+type inside struct{ tenant string }
+
+// Nested reports whether ctx belongs to a request of any tenant.
+func Nested(ctx context.Context) bool { return ctx.Value(inside{}) != nil }
+
+// WithNested marks the context of a call that a request on another replica has made.
+func WithNested(ctx context.Context) context.Context { return context.WithValue(ctx, inside{}, true) }
 
 // A requestContext is cancelled with its parent, with the lease, with the tenancy,
 // and at the end of the request. Registering with all of them costs more than the

@@ -1,4 +1,4 @@
-package fleet
+package crash
 
 import (
 	"context"
@@ -21,53 +21,53 @@ const (
 )
 
 // probationTime is how long after its Open a crash counts against a tenant.
-func (f *Fleet[T]) probationTime() time.Duration { return 3 * min(f.cfg.Patience, DefaultPatience) }
+func (w *Watch) probationTime() time.Duration { return 3 * min(w.Work.Patience, 5*time.Second) }
 
-// watchOpen is like watchForCrash, but in a crash loop the evidence also covers
+// BeginOpen is like Begin, but in a crash loop the evidence also covers
 // the probation after Open.
-func (f *Fleet[T]) watchOpen(name string, lease *holder.Lease, beforeWait func()) (done func(ran bool), err error) {
-	f.mu.Lock()
-	trials, loop, err := f.table.Suspicion(name), f.table.CrashLoop(), f.quarantineError(name)
-	failed, alone := f.table.FailedProbations(name)
-	f.mu.Unlock()
+func (w *Watch) BeginOpen(name string, lease *holder.Lease, beforeWait func()) (done func(ran bool), err error) {
+	w.Mu.Lock()
+	trials, loop, err := w.Table.Suspicion(name), w.Table.CrashLoop(), w.QuarantineError(name)
+	failed, alone := w.Table.FailedProbations(name)
+	w.Mu.Unlock()
 	switch {
 	case err != nil:
 		return nil, err
 	case trials.Released || trials.Crashes >= state.QuarantineAfter || alone && failed.Crashes >= trialAfter:
 		beforeWait()
-		endTurn := f.awaitTurn(state.QuarantineAfter)
-		remove := f.writeTrial(name, max(trials.Crashes+1, state.QuarantineAfter))
+		endTurn := w.awaitTurn(state.QuarantineAfter)
+		remove := w.writeTrial(name, max(trials.Crashes+1, state.QuarantineAfter))
 		trials.Keys = append(trials.Keys, failed.Keys...)
 		return func(ran bool) {
-			f.work.Go(func() {
+			w.Work.Go(func() {
 				defer endTurn()
-				f.endProbation(lease, ran, remove, trials)
+				w.endProbation(lease, ran, remove, trials)
 			})
 		}, nil
 	case !loop && failed.Crashes == 0:
-		return f.watchForCrash(name, beforeWait)
+		return w.Begin(name, beforeWait)
 	case !alone && failed.Crashes >= splitAfter:
 		beforeWait()
-		task.Sleep(f.leaving, time.Until(f.groupStart()))
+		task.Sleep(w.Leaving, time.Until(w.groupStart()))
 	}
-	opened, err := f.watchForCrash(name, beforeWait)
+	opened, err := w.Begin(name, beforeWait)
 	if err != nil {
 		return nil, err
 	}
-	remove := f.writeNote(f.keys.Probation(f.me, name, failed.Crashes+1, time.Now()))
+	remove := w.writeNote(w.names.Probation(w.Me, name, failed.Crashes+1, time.Now()))
 	return func(ran bool) {
 		opened(ran)
-		f.work.Go(func() { f.endProbation(lease, ran, remove, failed) })
+		w.Work.Go(func() { w.endProbation(lease, ran, remove, failed) })
 	}, nil
 }
 
 // groupStart assigns a suspect to a group, and returns when that group opens. The choice
 // is random: tenants open in much the same order after each crash, so taking turns
 // would keep the same bystanders with the culprit.
-func (f *Fleet[T]) groupStart() time.Time {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	w, apart := &f.crashWatch, f.probationTime()+evidenceWait
+func (w *Watch) groupStart() time.Time {
+	w.Mu.Lock()
+	defer w.Mu.Unlock()
+	apart := w.probationTime() + evidenceWait
 	if time.Since(w.round) > splitGroups*apart {
 		w.round = time.Now()
 	}
@@ -76,29 +76,29 @@ func (f *Fleet[T]) groupStart() time.Time {
 
 // endProbation waits for the end of a probation and removes its key. If the tenant
 // was open throughout, it also clears the earlier evidence.
-func (f *Fleet[T]) endProbation(lease *holder.Lease, ran bool, remove func(context.Context) error, earlier state.Suspicion) {
+func (w *Watch) endProbation(lease *holder.Lease, ran bool, remove func(context.Context) error, earlier state.Suspicion) {
 	var cleared state.Suspicion
 	if ran {
 		select {
-		case <-time.After(f.probationTime()):
+		case <-time.After(w.probationTime()):
 			cleared = earlier
 		case <-lease.Done():
-		case <-f.life.Done():
+		case <-w.Work.Life.Done():
 		}
 	}
-	f.insist(func(ctx context.Context) error {
-		return errors.Join(remove(ctx), cleared.Clear(ctx, f.cfg.Cluster, f.cfg.Name))
+	w.Work.Insist(func(ctx context.Context) error {
+		return errors.Join(remove(ctx), cleared.Clear(ctx, w.Store, string(w.names)))
 	})
 }
 
 // noteOpened writes an opened key, and removes it after the probation time.
-func (f *Fleet[T]) noteOpened(n int) {
-	if f.leaves() {
+func (w *Watch) noteOpened(n int) {
+	if w.Leaving.Err() != nil {
 		return
 	}
-	remove := f.writeNote(f.keys.Opened(f.me, n))
-	f.work.Go(func() {
-		task.Sleep(f.leaving, f.probationTime())
-		f.insist(remove)
+	remove := w.writeNote(w.names.Opened(w.Me, n))
+	w.Work.Go(func() {
+		task.Sleep(w.Leaving, w.probationTime())
+		w.Work.Insist(remove)
 	})
 }

@@ -1,4 +1,4 @@
-package fleet
+package local
 
 import (
 	"container/list"
@@ -15,6 +15,7 @@ type slots struct {
 
 // A slot is one tenant's share of the limit.
 type slot struct {
+	of      *slots
 	tenant  string
 	granted chan struct{} // closed when it is taken
 	touched time.Time
@@ -26,7 +27,7 @@ func (s *slots) request(tenant string) *slot {
 	if taken := s.taken[tenant]; taken != nil {
 		return taken
 	}
-	r := &slot{tenant: tenant, granted: make(chan struct{})}
+	r := &slot{of: s, tenant: tenant, granted: make(chan struct{})}
 	r.element = s.queue.PushBack(r)
 	s.grant()
 	return r
@@ -56,9 +57,9 @@ func (s *slots) free(tenant string) {
 }
 
 // touch makes a taken slot the most recently used.
-func (s *slots) touch(r *slot, now time.Time) {
+func (r *slot) touch(now time.Time) {
 	r.touched = now
-	s.byUse.MoveToBack(r.element)
+	r.of.byUse.MoveToBack(r.element)
 }
 
 // victim returns the least recently used tenant that was not touched for age and
@@ -72,7 +73,7 @@ func (s *slots) victim(age time.Duration, idle func(tenant string) bool) string 
 		if idle(r.tenant) {
 			return r.tenant
 		}
-		s.touch(r, now)
+		r.touch(now)
 	}
 	return ""
 }

@@ -1,4 +1,4 @@
-package fleet
+package local
 
 import (
 	"context"
@@ -19,7 +19,7 @@ func TestRequestContext(t *testing.T) {
 	defer h.Close(t.Context())
 	gone := errors.New("the client has gone")
 	for _, use := range []string{"polled", "derived"} {
-		for _, cause := range []error{gone, errMoved, tenure.ErrFenced, context.Canceled} {
+		for _, cause := range []error{gone, ErrMoved, tenure.ErrFenced, context.Canceled} {
 			lease, err := h.Acquire(t.Context(), use+cause.Error())
 			if err != nil {
 				t.Fatal(err)
@@ -38,7 +38,7 @@ func TestRequestContext(t *testing.T) {
 			}
 			map[error]func(){
 				gone:             func() { cancelParent(gone) },
-				errMoved:         func() { cancelTenancy(errMoved) },
+				ErrMoved:         func() { cancelTenancy(ErrMoved) },
 				tenure.ErrFenced: func() { _ = lease.Release(t.Context()) },
 				context.Canceled: request.end,
 			}[cause]()

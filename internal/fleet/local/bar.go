@@ -1,0 +1,90 @@
+package local
+
+import (
+	"slices"
+	"time"
+
+	"example.com/tenure/internal/fleet/state"
+	"example.com/tenure/internal/fleet/task"
+)
+
+const (
+	maxBars    = 1000 // of an on-demand replica, whose clients choose the names
+	firstBar   = time.Second
+	longestBar = 5 * time.Minute
+	lastBar    = 5 * time.Second // of the last replica that can be tried
+)
+
+// bar announces that this replica cannot serve a tenant, so that another one gets it.
+// It reports whether the key was set.
+//
+// The bar's pause starts when until is closed, or now if it is nil. It doubles with
+// each failure, and is longer after an attempt that took long, because the tenant was
+// unserved meanwhile. It is short if no other replica is left: the cause is then
+// probably shared, such as a database outage, and may end at any moment.
+func (s *Tenants[T]) bar(name string, took time.Duration, until <-chan struct{}) bool {
+	s.Mu.Lock()
+	if !s.policy.permanent() && until == nil && s.barred >= maxBars {
+		s.Mu.Unlock()
+		return false
+	}
+	r := s.record(name)
+	if r.bars++; r.bars == 1 {
+		s.barred++
+	}
+	r.failures++
+	pause := min(max(firstBar, 5*took)<<min(r.failures-1, 16), max(longestBar, 60*took))
+	if !s.Table.AnyTarget(s.Me, s.Table.Tenant(name).Barred...) {
+		pause = min(pause, lastBar)
+	}
+	s.Mu.Unlock()
+	life, key := s.Work.Life, s.keys.Bar(s.Me, name)
+	lease, err := s.Holder.Acquire(life, key, task.Sign)
+	if err != nil {
+		s.unbar(r)
+		return false // the next attempt fails, too
+	}
+	s.Work.Go(func() {
+		defer s.unbar(r)
+		for until != nil {
+			select {
+			case <-until:
+				until = nil
+			case <-life.Done():
+				until = nil
+			case <-lease.Done(): // lost in an outage
+				if lease, err = s.Holder.Acquire(life, key, task.Sign); err != nil {
+					return
+				}
+			}
+		}
+		for end := time.Now().Add(pause); !s.stopped() && time.Now().Before(end); {
+			task.Sleep(life, min(time.Until(end), lastBar))
+			if s.lastResort(name) {
+				break
+			}
+		}
+		ctx, cancel := s.Work.Finishing()
+		defer cancel()
+		_ = lease.Release(ctx) // otherwise it expires
+	})
+	return true
+}
+
+func (s *Tenants[T]) unbar(r *record[T]) {
+	s.Mu.Lock()
+	defer s.Mu.Unlock()
+	if r.bars--; r.bars == 0 {
+		s.barred--
+	}
+	s.notify(r)
+}
+
+// lastResort reports whether every eligible replica is barred from a tenant, and it is
+// this replica's turn to retry.
+func (s *Tenants[T]) lastResort(name string) bool {
+	s.Mu.Lock()
+	defer s.Mu.Unlock()
+	able := slices.DeleteFunc(s.Table.Running(), func(p *state.Peer) bool { return !s.Table.Takes(p) })
+	return !s.Table.AnyTarget(s.Me, s.Table.Tenant(name).Barred...) && (len(able) == 0 || s.isMe(able[time.Now().UnixNano()/int64(lastBar)%int64(len(able))]))
+}

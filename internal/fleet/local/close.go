@@ -1,0 +1,269 @@
+package local
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"example.com/tenure"
+	"example.com/tenure/internal/fleet/placement"
+	"example.com/tenure/internal/fleet/state"
+)
+
+// maxClosing is how many tenants a replica closes concurrently, not counting slow ones.
+const maxClosing = 1024
+
+// close begins to close an open tenant, or updates the reason of a close that has
+// begun. The caller holds the lock.
+func (s *Tenants[T]) close(r *record[T], reason Reason) {
+	if reason.overrides(r.reason) {
+		r.reason = reason
+	}
+	if r.phase != Serving {
+		return
+	}
+	s.transition(r, Holding)
+	p, t := r.tenancy, s.Table.Tenant(r.name)
+	began, quiet := time.Now(), p.requests.hold()
+	var taker *state.Peer
+	if reason == Move {
+		taker = t.Taker
+	}
+	_, why := t.Proposed()
+	why = cmp.Or(why, s.Table.Vacates(s.Table.Peer(s.Me)), placement.Balance)
+	s.closers.Go(func() {
+		if !s.awaitRequests(r, p, taker, quiet) {
+			return
+		}
+		reopens, err := s.closeAndRelease(r, p)
+		if err != nil {
+			s.log.Log(hclog.Warn, "failed to close or release a tenant", r.name, err)
+		} else if taker != nil && !reopens {
+			s.Metrics.Moved(string(why), time.Since(began))
+		}
+	})
+}
+
+// Reopen closes an open tenant, which then opens again like one whose request returned
+// ErrBroken. cause becomes its last error. The channel is closed once the tenant is
+// closed, and nil if it is not open here.
+func (s *Tenants[T]) Reopen(name string, cause error) <-chan struct{} {
+	s.Mu.Lock()
+	defer s.Mu.Unlock()
+	r := s.lookup(name)
+	if r.tenancy == nil {
+		return nil
+	}
+	r.lastErr = cause
+	s.close(r, Broken)
+	return r.tenancy.over
+}
+
+// awaitRequests waits until no request of a held tenant runs. It returns false if the
+// tenant is served again, because the taker has withdrawn.
+func (s *Tenants[T]) awaitRequests(r *record[T], p *tenancy[T], taker *state.Peer, quiet <-chan struct{}) bool {
+	if _, busy := p.requests.activity(); !busy && taker == nil {
+		return true
+	}
+	began := time.Now()
+	check := time.NewTicker(max(s.Work.Patience/100, time.Millisecond))
+	defer check.Stop()
+	for {
+		s.Mu.Lock()
+		if r.reason == Move && !s.Table.Tenant(r.name).WantedBy(taker.Owner) && p.lease.AssertHeld() == nil && !s.stopped() {
+			p.requests.resume()
+			s.transition(r, Serving)
+			s.Mu.Unlock()
+			return false
+		}
+		changed, overdue := s.NextChange(r.name), s.graceOver(p, began)
+		s.Mu.Unlock()
+		if overdue {
+			s.cancelRequests(r, p, quiet)
+			return true
+		}
+		select {
+		case <-quiet:
+			return true
+		case <-changed:
+		case <-check.C:
+			if _, busy := p.requests.activity(); !busy {
+				return true // the tick came while this waited for the lock
+			}
+			s.relieve(r, p, time.Since(began))
+		}
+	}
+}
+
+// graceOver reports whether the running requests have had their time to finish.
+// In a drain that time counts from the start of the drain, or of the request if
+// that is later, so that long requests cost it once and not once per tenant. The
+// caller holds the lock.
+func (s *Tenants[T]) graceOver(p *tenancy[T], held time.Time) bool {
+	grace := s.Work.Patience * 4 / 5 // held requests wait for the whole Patience
+	newest, busy := p.requests.activity()
+	return busy && (time.Since(held) >= grace || s.leaving() && min(time.Since(s.leftAt), time.Since(newest)) >= grace)
+}
+
+// reliefPeriod is how long a stalled move may admit any request.
+func (s *Tenants[T]) reliefPeriod() time.Duration { return s.Work.Patience / 5 }
+
+// relieve admits held requests that the running ones may be waiting for, while
+// enough of the grace period is left for them to finish.
+func (s *Tenants[T]) relieve(r *record[T], p *tenancy[T], held time.Duration) {
+	s.Mu.Lock()
+	defer s.Mu.Unlock()
+	newest, _ := p.requests.activity()
+	limit := admitNone
+	switch {
+	case r.reason == Broken || r.reason == Delete || p.ctx.Err() != nil:
+	case max(held, time.Since(newest)) < s.reliefPeriod(): // older requests are streams, or too slow to admit more of
+		limit = admitAll
+	case held < s.Work.Patience*3/5:
+		limit = admitNested
+	}
+	if p.requests.relieve(limit) {
+		s.notify(r)
+	}
+}
+
+// cancelRequests cancels the running requests and waits for them. If they ignore
+// that, it abandons the lease.
+func (s *Tenants[T]) cancelRequests(r *record[T], p *tenancy[T], quiet <-chan struct{}) {
+	p.cancel(ErrMoved)
+	select {
+	case <-quiet:
+	case <-time.After(s.Work.Patience):
+		s.abandon(r, p, "a request")
+		<-quiet
+	}
+}
+
+// abandon makes a tenant Stuck. It closes the gate and stops the renewals without a
+// release, and bars this replica, so that another one queues for the lease.
+func (s *Tenants[T]) abandon(r *record[T], p *tenancy[T], what string) {
+	err := fmt.Errorf("%s has not returned in time", what)
+	s.Mu.Lock()
+	if r.lastErr = err; r.phase != Stuck {
+		r.tenancy, r.reason = p, cmp.Or(r.reason, Broken)
+		s.transition(r, Stuck)
+		if !s.stopped() {
+			s.Work.Go(func() { s.bar(r.name, p.took, p.over) })
+		}
+	}
+	s.Mu.Unlock()
+	cancelled, cancel := context.WithCancel(context.Background())
+	cancel()
+	_ = p.lease.Release(cancelled) // it only closes the gate
+	s.log.Log(hclog.Error, "a request, Open or Close does not return; the tenant moves when its lease expires", r.name, err)
+}
+
+// closeAndRelease closes a tenant that no request uses, and releases it to its successor.
+func (s *Tenants[T]) closeAndRelease(r *record[T], p *tenancy[T]) (reopens bool, err error) {
+	lost := errors.Is(p.lease.Err(), tenure.ErrLost) // then a release grants nothing
+	s.Mu.Lock()
+	if r.phase != Stuck {
+		s.transition(r, Closing)
+	}
+	s.Mu.Unlock()
+	call := s.Work.Call("Close", func() error { return s.Service.Close(p.value) })
+	if !call.WaitFor(s.Work.Patience) {
+		s.abandon(r, p, "Close")
+		<-call.Returned
+	}
+	p.cancel(ErrMoved)
+	s.Mu.Lock()
+	if call.Err != nil {
+		r.lastErr = call.Err
+	}
+	to, stuck := s.successor(r, p), r.phase == Stuck
+	if !stuck {
+		s.transition(r, Releasing)
+	}
+	s.Mu.Unlock()
+	ctx, cancel := s.Work.Finishing()
+	defer cancel()
+	if to != nil {
+		err = p.lease.ReleaseTo(ctx, *to)
+	} else {
+		err = p.lease.Release(ctx)
+	}
+	if reopens = to != nil && to.Owner == s.Me && err == nil && !stuck && !lost; !reopens {
+		to = nil
+	}
+	s.closed(r, p, to, err)
+	return reopens, errors.Join(call.Err, err)
+}
+
+// successor returns who gets a closed tenant's lease, or nil for anybody. A tenant
+// that may stay goes to this replica again, which spares the others an agreement. A
+// taker counts only if the table shows this tenure: it may be ready for an earlier
+// one. The caller holds the lock.
+func (s *Tenants[T]) successor(r *record[T], p *tenancy[T]) *tenure.Successor {
+	t, me := s.Table.Tenant(r.name), s.Table.Peer(s.Me)
+	switch {
+	case r.reason == Delete:
+	case t.Retired:
+		return nil
+	case t.Taker.Runs() && t.Taker != me && t.Epoch >= p.lease.Epoch():
+		return &tenure.Successor{Owner: t.Taker.Owner, RequestID: moveRequestID(t.Ticket), TTL: s.Work.TTL}
+	case !s.policy.permanent() && (r.waiters.requests == 0 || r.waiters.deletes > 0):
+		return nil // it sleeps
+	case s.Table.Vacates(me) != "" || slices.Contains(t.Barred, me):
+		return nil
+	}
+	self := s.Holder.Successor()
+	return &self
+}
+
+// closed ends a tenancy. If self is not nil, the lease was released to this replica,
+// which now reopens or erases the tenant. releaseErr says that the release failed.
+func (s *Tenants[T]) closed(r *record[T], p *tenancy[T], self *tenure.Successor, releaseErr error) {
+	s.Mu.Lock()
+	defer s.Mu.Unlock()
+	close(p.over)
+	if p.idle != nil {
+		p.idle.Stop()
+	}
+	t, stuck := s.Table.Tenant(r.name), r.phase == Stuck
+	released := !stuck && releaseErr == nil
+	if released {
+		t.Ended(p.lease.Epoch())
+	}
+	if self != nil {
+		a := &attempt{planned: true}
+		s.begin(r.name, Acquiring, a)
+		s.Work.Go(func() { s.finish(r, a, s.collect(r, self.RequestID, p.deletion)) })
+		return
+	}
+	if p.deletion != nil {
+		p.deletion <- errNotErased
+	}
+	s.transition(r, Absent)
+	if !released && t.Epoch == p.lease.Epoch() && (stuck || !s.stopped()) { // a closing replica tries a release only once
+		s.giveBack(t)
+		return
+	}
+	s.reconcile(t)
+	s.adopt()
+}
+
+// collect takes the lease that this replica has released to itself, and opens or
+// erases the tenant.
+func (s *Tenants[T]) collect(r *record[T], requestID string, deleting deletion) error {
+	ctx, cancel := s.Work.Finishing()
+	defer cancel()
+	lease, err := s.Holder.Collect(ctx, s.keys.Tenant(r.name), requestID, s.policy.leaseOptions())
+	if deleting != nil {
+		return s.finishDelete(r, deleting, lease, err)
+	}
+	if err != nil {
+		return err
+	}
+	return s.open(r, lease)
+}

@@ -1,0 +1,134 @@
+package local
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"time"
+)
+
+// CloseInactive closes the on-demand tenants that are not worth moving. It waits
+// briefly for them, because once this replica leaves, the planner moves every tenant
+// that it still holds.
+func (s *Tenants[T]) CloseInactive(ctx context.Context) {
+	if s.policy.permanent() {
+		return
+	}
+	var closing []<-chan struct{}
+	s.Mu.Lock()
+	for _, r := range s.records {
+		if r.idleFor() >= activeFor {
+			s.close(r, Shutdown)
+			closing = append(closing, r.tenancy.over)
+		}
+	}
+	s.Mu.Unlock()
+	ctx, cancel := context.WithTimeout(ctx, s.Work.Patience/5)
+	defer cancel()
+	for _, closed := range closing {
+		select {
+		case <-closed:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// Leave aborts the attempts to get tenants. The caller holds the lock, and has
+// cancelled Config.Leaving.
+func (s *Tenants[T]) Leave() {
+	s.leftAt = time.Now()
+	s.Table.MarkLeaving(s.Me)
+	s.abortObsolete()
+	s.NotifyAll()
+}
+
+// Drain waits until a leaving replica has no tenants. It closes those that no other
+// replica takes over.
+func (s *Tenants[T]) Drain(ctx context.Context) error {
+	patience := time.NewTimer(s.Work.Patience)
+	defer patience.Stop()
+	dismissed := -1 // the value of s.opens when all tenants were last closed
+	for least, fell := math.MaxInt, time.Now(); ; {
+		s.Mu.Lock()
+		left := s.present()
+		if s.allExpired() {
+			s.Mu.Unlock()
+			return nil
+		}
+		if !s.Table.AnyTarget(s.Me) && s.opens != dismissed {
+			dismissed = s.opens
+			s.closeAll()
+		}
+		changed := s.AnyChange()
+		s.Mu.Unlock()
+		if left < least {
+			least, fell = left, time.Now()
+			patience.Reset(s.Work.Patience)
+		}
+		select {
+		case <-changed:
+		case <-patience.C:
+			s.Mu.Lock()
+			// No replica plans, none follows the plan, or no Warm succeeds.
+			if !s.awaited() || time.Since(fell) >= s.MoveTime+s.Work.Patience {
+				s.closeAll()
+			}
+			s.Mu.Unlock()
+			patience.Reset(s.Work.Patience)
+		case <-s.Work.Life.Done():
+			return ErrClosed
+		case <-ctx.Done():
+			return fmt.Errorf("drain: %d tenants are still on this replica: %w", left, ctx.Err())
+		}
+	}
+}
+
+// allExpired reports whether each remaining tenant has a lease that could not be
+// released and has expired. The caller holds the lock.
+func (s *Tenants[T]) allExpired() bool {
+	if s.present() > s.inPhase[Stuck]+s.inPhase[Releasing] {
+		return false
+	}
+	now := time.Now()
+	for _, r := range s.records {
+		if r.phase != Absent && (r.expires.IsZero() || now.Before(r.expires)) {
+			return false
+		}
+	}
+	return true
+}
+
+// awaited reports whether another replica is to take over one of the open tenants, and
+// may be in Warm for it. The caller holds the lock.
+func (s *Tenants[T]) awaited() bool {
+	for name, r := range s.records {
+		if r.tenancy == nil {
+			continue
+		}
+		if to, _ := s.Table.Tenant(name).Proposed(); to != nil && s.Table.Takes(to) {
+			return true
+		}
+	}
+	return false
+}
+
+// closeAll closes every open tenant. The caller holds the lock.
+func (s *Tenants[T]) closeAll() {
+	for _, r := range s.records {
+		if r.tenancy != nil {
+			s.close(r, Shutdown)
+		}
+	}
+}
+
+// Stop cancels all requests and closes every open tenant. The caller holds the lock,
+// and has cancelled the group's Life.
+func (s *Tenants[T]) Stop() {
+	for _, r := range s.records {
+		if r.tenancy != nil {
+			r.tenancy.cancel(ErrClosed)
+		}
+	}
+	s.closeAll()
+}

@@ -1,0 +1,123 @@
+package local
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"example.com/tenure"
+	"example.com/tenure/internal/fleet/state"
+	"example.com/tenure/internal/fleet/task"
+)
+
+const (
+	// maxQueueing is how many orphans a replica queues for one by one. Each costs
+	// goroutines here and a waiter at the leader, so the rest are polled in batches.
+	maxQueueing = 1024
+	// claimBatch is the size of such a batch.
+	claimBatch = 4096
+	// claimPause is the least time between two polls.
+	claimPause = 50 * time.Millisecond
+	// restPerRound limits the placement of orphans to a tenth of a CPU.
+	restPerRound = 10
+)
+
+// CheckOrphans schedules a placement of the orphans. It does not block.
+func (s *Tenants[T]) CheckOrphans() { task.Signal(s.orphans) }
+
+// takeOrphans takes this replica's share of the tenants that have lost their owner.
+func (s *Tenants[T]) takeOrphans() {
+	tick := time.NewTicker(s.Work.TTL / checksPerTTL)
+	defer tick.Stop()
+	for {
+		select {
+		case <-s.orphans:
+			task.Sleep(s.Work.Life, watchDelay)
+		case <-tick.C:
+		case <-s.Work.Life.Done():
+			return
+		}
+		start := time.Now()
+		s.Mu.Lock()
+		s.abortObsolete()
+		s.takeAll(s.Table.OrphansFor(s.Me, time.Now()))
+		s.Mu.Unlock()
+		task.Sleep(s.Work.Life, restPerRound*time.Since(start))
+	}
+}
+
+// A claim is an orphan whose lease is polled.
+type claim[T any] struct {
+	record  *record[T]
+	attempt *attempt
+	due     time.Time // when its lease may have expired
+}
+
+// takeAll starts to take orphans. The caller holds the lock.
+func (s *Tenants[T]) takeAll(orphans []*state.Tenant) {
+	var claims []claim[T]
+	for _, t := range orphans {
+		switch {
+		case !s.canTake(t.Name):
+		case s.present()-s.OpenCount() < maxQueueing:
+			s.start(t.Name, false, s.policy.claim)
+		default:
+			a := &attempt{epoch: t.Epoch}
+			claims = append(claims, claim[T]{record: s.begin(t.Name, Acquiring, a), attempt: a})
+		}
+	}
+	if len(claims) > 0 {
+		s.Work.Go(func() { s.pollClaims(claims) })
+	}
+}
+
+// pollClaims acquires and opens each tenant once its lease is free.
+func (s *Tenants[T]) pollClaims(claims []claim[T]) {
+	ctx, cancel := context.WithTimeout(s.Work.Life, s.MoveTime)
+	defer cancel()
+	for ; len(claims) > 0; task.Sleep(ctx, claimPause) {
+		var due, dropped []claim[T]
+		now := time.Now()
+		s.Mu.Lock()
+		claims = slices.DeleteFunc(claims, func(c claim[T]) bool {
+			switch {
+			case c.attempt.aborted || ctx.Err() != nil:
+				dropped = append(dropped, c)
+			case !now.Before(c.due) || s.Table.Tenant(c.record.name).Owner == nil:
+				due = append(due, c)
+			default:
+				return false
+			}
+			return true
+		})
+		s.Mu.Unlock()
+		for _, c := range dropped {
+			s.finish(c.record, c.attempt, nil)
+		}
+		for batch := range slices.Chunk(due, claimBatch) {
+			claims = append(claims, s.acquireClaims(ctx, batch)...)
+		}
+	}
+}
+
+// acquireClaims tries once, and returns the claims whose leases are still held.
+func (s *Tenants[T]) acquireClaims(ctx context.Context, claims []claim[T]) (left []claim[T]) {
+	keys := make([]string, len(claims))
+	for i, c := range claims {
+		keys[i] = s.keys.Tenant(c.record.name)
+	}
+	for i, got := range s.Holder.AcquireMany(ctx, keys, s.policy.leaseOptions()) {
+		var held *tenure.HeldError
+		switch c := claims[i]; {
+		case got.Err == nil:
+			s.openLater(c.record, got.Lease)
+		case errors.As(got.Err, &held):
+			c.due = time.Now().Add(held.Remaining)
+			left = append(left, c)
+		default:
+			s.finish(c.record, c.attempt, got.Err)
+		}
+	}
+	return left
+}

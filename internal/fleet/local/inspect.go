@@ -1,0 +1,75 @@
+package local
+
+import (
+	"iter"
+	"time"
+)
+
+// An Info is a snapshot of a tenant's record.
+type Info struct {
+	Tenant    string
+	Phase     Phase
+	Reason    Reason    // of the close that is under way
+	Since     time.Time // when the phase began
+	Failures  int       // consecutive failures to open
+	LastError error     // the latest failure since the record was created; it may hold details of the service
+	Waiting   int       // requests that have not entered
+
+	// The rest describes the current tenure, and is zero unless the tenant is open.
+	Epoch    uint64
+	Finished uint64        // requests
+	Busy     time.Duration // the sum of their durations
+	Running  []Running     // newest first
+}
+
+// A Running is a request that has entered its tenant.
+type Running struct {
+	Route string
+	Began time.Time
+}
+
+// Inspect returns a tenant's record. Its phase is Absent if it has none. The caller
+// holds the lock.
+func (s *Tenants[T]) Inspect(name string) Info {
+	info := s.lookup(name).info()
+	info.Tenant = name
+	return info
+}
+
+// All iterates over the records in no order. The caller holds the lock, which every
+// request needs. It may unlock and lock it again between two records.
+func (s *Tenants[T]) All() iter.Seq[Info] {
+	return func(yield func(Info) bool) {
+		for _, r := range s.records {
+			if !yield(r.info()) {
+				return
+			}
+		}
+	}
+}
+
+func (r *record[T]) info() Info {
+	info := Info{
+		Tenant: r.name, Phase: r.phase, Reason: r.reason, Since: r.since,
+		Failures: int(r.failures), LastError: r.lastErr, Waiting: int(r.waiters.requests),
+	}
+	if p := r.tenancy; p != nil {
+		a := &p.requests
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		info.Epoch, info.Finished, info.Busy = p.lease.Epoch(), a.finished, a.busy
+		for c := a.newest; c != nil; c = c.older {
+			info.Running = append(info.Running, Running{Route: c.route, Began: c.began})
+		}
+	}
+	return info
+}
+
+// Sizes returns the number of records, and of taken or requested slots. The caller
+// holds the lock.
+func (s *Tenants[T]) Sizes() (records, slots int) {
+	if d, ok := s.policy.(*onDemand[T]); ok {
+		slots = d.slots.byUse.Len() + d.slots.queue.Len()
+	}
+	return len(s.records) + len(s.watched), slots
+}

@@ -1,0 +1,194 @@
+package local
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"example.com/tenure"
+	"example.com/tenure/internal/fleet/state"
+	"example.com/tenure/internal/tenanterr"
+)
+
+// A Query is one request's search for its tenant, across all its attempts.
+type Query struct {
+	Tenant   string
+	Route    string    // the kind of request, such as an HTTP pattern or a gRPC method
+	Deadline time.Time // for waiting; if zero, the first wait sets it from Patience
+
+	waiting time.Time // when the request first had to wait
+	attempt *attempt  // the latest attempt to open the tenant that the request waited for
+	current bool      // the attempt began after the request, so its refusal applies
+}
+
+// A Referral names the replica that must serve a request.
+type Referral struct {
+	Tenant  string
+	To      *state.Peer
+	New     bool // the tenant has no owner, and that replica should open it
+	Decides bool // its ErrNoTenant comes from Exists or Open, and not from a stale table
+}
+
+// A refusal ends an attempt to open a tenant and the requests that wait for it.
+// The cause is only logged, because it may hold details of the service.
+type refusal struct {
+	reason string
+	cause  error
+}
+
+func (r *refusal) Error() string { return r.reason + ": " + r.cause.Error() }
+func (r *refusal) Unwrap() error { return r.cause }
+
+// refused returns the error that a request gets for a refusal.
+func (s *Tenants[T]) refused(name string, r *refusal) error {
+	if errors.Is(r, tenanterr.ErrNoTenant) {
+		s.Metrics.Refused("unknown")
+		return noTenant(name)
+	}
+	return &tenure.UnavailableError{Key: s.keys.Tenant(name), Reason: r.reason}
+}
+
+func noTenant(name string) error { return fmt.Errorf("%.64q: %w", name, tenanterr.ErrNoTenant) }
+
+// Enter admits a request once its tenant is open on this replica. The caller must then
+// call Run. After an error, the request has not been executed.
+func (s *Tenants[T]) Enter(ctx context.Context, q *Query) (*Request[T], error) {
+	s.Mu.Lock()
+	request, changed, err := s.locate(ctx, q)
+	if changed == nil {
+		s.Mu.Unlock()
+		return request, err
+	}
+	r := s.record(q.Tenant)
+	r.waiters.requests++
+	q.waiting = time.Now()
+	for changed != nil {
+		s.Mu.Unlock()
+		err = s.await(ctx, q, changed)
+		s.Mu.Lock()
+		if err != nil {
+			err = s.explain(q, err)
+			break
+		}
+		request, changed, err = s.locate(ctx, q)
+	}
+	r.waiters.requests--
+	s.tidy(r)
+	s.Mu.Unlock()
+	s.Metrics.Waited(time.Since(q.waiting))
+	return request, err
+}
+
+// await waits for a change, at most until the query's deadline.
+func (s *Tenants[T]) await(ctx context.Context, q *Query, changed <-chan struct{}) error {
+	if q.Deadline.IsZero() {
+		q.Deadline = time.Now().Add(s.Work.Patience)
+	}
+	ctx, cancel := context.WithDeadline(ctx, q.Deadline)
+	defer cancel()
+	select {
+	case <-changed:
+		return nil
+	case <-s.Work.Life.Done():
+		return &tenure.UnavailableError{Key: s.keys.Tenant(q.Tenant), Reason: "nothing was done", Err: ErrClosed}
+	case <-ctx.Done():
+		return &tenure.UnavailableError{Key: s.keys.Tenant(q.Tenant), Reason: "no replica is serving the tenant", Err: ctx.Err()}
+	}
+}
+
+// explain replaces the error of a wait that timed out for lack of a slot. The caller
+// holds the lock.
+func (s *Tenants[T]) explain(q *Query, err error) error {
+	if q.attempt == nil || !q.attempt.full || !errors.Is(err, context.DeadlineExceeded) {
+		return err
+	}
+	s.refusals++
+	s.Metrics.Refused("full")
+	return &tenure.UnavailableError{Key: s.keys.Tenant(q.Tenant), Reason: "nothing was done", Err: ErrFull}
+}
+
+// locate checks once. If the request has to wait, it returns only a channel that
+// is closed when the tenant changes. The caller holds the lock.
+func (s *Tenants[T]) locate(ctx context.Context, q *Query) (*Request[T], <-chan struct{}, error) {
+	name := q.Tenant
+	r := s.lookup(name)
+	if r.tenancy != nil {
+		if request := s.admit(ctx, q, r); request != nil {
+			return request, nil, nil
+		}
+		s.reconcile(s.Table.Tenant(name)) // reopen it immediately after an outage
+	}
+	if q.current && q.attempt.refusal != nil {
+		return nil, nil, s.refused(name, q.attempt.refusal)
+	}
+	mine, err := s.responsible(name, s.Table.Nominee)
+	if err != nil {
+		return nil, nil, err
+	}
+	if err := s.crashes.QuarantineError(name); err != nil && r.tenancy == nil {
+		return nil, nil, err
+	}
+	if owner := s.stalledOwner(name); owner != nil {
+		return nil, nil, s.Elsewhere(Referral{Tenant: name, To: owner})
+	}
+	if mine && r.waiters.deletes == 0 && r.bars == 0 && s.canTake(name) {
+		s.start(name, false, s.policy.claim)
+	}
+	if a := s.lookup(name).attempt; a != nil && a != q.attempt {
+		// An attempt that is older than the request may have missed a sign-up.
+		q.attempt, q.current = a, mine || q.attempt != nil
+	}
+	return nil, s.NextChange(name), nil
+}
+
+// stalledOwner returns the replica that is slow to hand a tenant over, or nil. Its
+// running requests may be waiting for one that waits here, which it can admit only
+// if that is forwarded. The caller holds the lock.
+func (s *Tenants[T]) stalledOwner(name string) *state.Peer {
+	t := s.Table.Lookup(name)
+	if t == nil || !t.Served() || !t.Taker.Runs() || t.Taker == t.Owner || s.isMe(t.Owner) || t.Owner.Legacy() {
+		return nil
+	}
+	stall := s.reliefPeriod() / 10
+	switch age := time.Since(t.Ready); {
+	case age < stall:
+		time.AfterFunc(stall-age, func() {
+			s.Mu.Lock()
+			defer s.Mu.Unlock()
+			s.notify(s.lookup(name))
+		})
+	case age < s.reliefPeriod():
+		return t.Owner
+	}
+	return nil
+}
+
+// responsible reports whether this replica should acquire a tenant that it does
+// not serve. False without an error means that the tenant is in transition.
+// choose picks the replica for a tenant without an owner. The caller holds the lock.
+func (s *Tenants[T]) responsible(name string, choose func(tenant string) *state.Peer) (bool, error) {
+	t, r, onDemand := s.Table.Lookup(name), s.lookup(name), s.Table.OnDemand // the table may lag behind the record
+	known := t != nil && t.Known()
+	if t != nil && onDemand {
+		known = t.Served() && t.Epoch > t.Over || t.Taker.Runs()
+	}
+	switch {
+	case known && t.Served() && !s.isMe(t.Owner) && !t.Taker.Runs() && (r.attempt == nil || !r.attempt.ready): // also during Warm
+		return false, s.Elsewhere(Referral{Tenant: name, To: t.Owner, Decides: onDemand})
+	case known || r.inTransit() || onDemand && r.phase != Absent && r.phase != Stuck:
+		return false, nil
+	case !state.IsTenant(name):
+		return false, noTenant(name)
+	case s.MayBeListed != nil && !onDemand:
+		if (t == nil || !t.Retired) && s.MayBeListed(name, s.Table.Complete()) {
+			return false, nil
+		}
+		return false, noTenant(name)
+	}
+	p := choose(name)
+	if p == nil || s.isMe(p) {
+		return p != nil, nil
+	}
+	return false, s.Elsewhere(Referral{Tenant: name, To: p, New: true, Decides: true})
+}

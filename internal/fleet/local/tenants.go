@@ -1,0 +1,215 @@
+// Package local runs the lifecycle of the tenants on one replica: it acquires, opens,
+// closes and releases them, and admits their requests.
+//
+// Each tenant has one record with a [Phase] and, while it closes, a [Reason]. Only
+// transition changes a phase. One lock guards the records and the fleet's table, so
+// that a request's entry and a tenant's close are decided in one order.
+package local
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"example.com/tenure"
+	"example.com/tenure/holder"
+	"example.com/tenure/internal/fleet/crash"
+	"example.com/tenure/internal/fleet/state"
+	"example.com/tenure/internal/fleet/stats"
+	"example.com/tenure/internal/fleet/task"
+)
+
+// Package fleet exports or matches these errors.
+var (
+	ErrClosed = errors.New("the fleet is closed")
+	ErrFull   = errors.New("every replica has MaxOpen busy tenants; retry, raise MaxOpen or add replicas")
+	ErrMoved  = errors.New("the request was cancelled because its tenant has to move or close")
+)
+
+// Callbacks are the service's functions. fleet.Config documents them.
+type Callbacks[T any] struct {
+	Warm  func(ctx context.Context, tenant string) error
+	Open  func(ctx context.Context, tenant string, lease *holder.Lease) (T, error)
+	Close func(T) error
+	Erase func(ctx context.Context, tenant string, lease *holder.Lease) error
+}
+
+// A Config connects the tenants to their replica.
+type Config[T any] struct {
+	Service Callbacks[T]
+	Store   tenure.Store
+	Holder  *holder.Holder // nil in a gateway
+	Me      string         // the holder's owner
+	Table   *state.Table
+	Mu      *sync.Mutex // "the lock": it guards Table and the records
+	Work    *task.Group
+	Leaving context.Context // cancelled when the replica begins to leave
+	Metrics *stats.Fleet
+	Logger  hclog.Logger
+
+	OpenTimeout, MoveTime time.Duration
+
+	// At most one of these is set. With neither, a request opens a tenant permanently.
+	Demand *Demand
+	// MayBeListed reports whether the list may have a tenant that is not placed yet.
+	MayBeListed func(tenant string, listPlaced bool) bool
+
+	// Elsewhere returns the error for a request that another replica must serve. It
+	// is called with the lock held.
+	Elsewhere func(Referral) error
+}
+
+// Tenants holds the tenants of one replica.
+type Tenants[T any] struct {
+	Config[T]
+	keys     state.Keys
+	policy   policy[T]
+	crashes  *crash.Watch
+	log      *task.SummaryLog
+	openers  *task.Pool // for tenants that arrive in bulk
+	closers  *task.Pool
+	opening  chan struct{} // one token per running call of Open
+	arriving atomic.Int32  // tenants that were handed over and are not open yet
+	orphans  chan struct{} // holds a token if there may be orphans to take
+
+	// The lock guards the rest.
+	records   map[string]*record[T]
+	none      record[T]               // what lookup returns for a tenant without a record
+	inPhase   [phases]int             // entries minus exits, by phase
+	watched   map[*record[T]]struct{} // the records that have a change channel
+	anyChange chan struct{}
+	granted   []tenure.Tenure // acquired in this replica's name, and not adopted yet
+	barred    int             // records with bars
+	opens     int             // successful calls of Open so far
+	refusals  uint64          // requests that got ErrFull
+	started   bool
+	leftAt    time.Time // when the replica began to leave
+}
+
+// New returns a replica's tenants. It takes none before Start.
+func New[T any](cfg Config[T]) *Tenants[T] {
+	s := &Tenants[T]{
+		Config: cfg, keys: cfg.Table.Keys,
+		crashes: crash.New(crash.Config{Store: cfg.Store, Table: cfg.Table, Mu: cfg.Mu, Work: cfg.Work, Me: cfg.Me, Leaving: cfg.Leaving}),
+		log:     &task.SummaryLog{Group: cfg.Work, Logger: cfg.Logger},
+		openers: &task.Pool{Group: cfg.Work, Size: 4 * maxOpening, Stall: cfg.Work.Patience, Shared: cfg.Mu},
+		closers: &task.Pool{Group: cfg.Work, Size: maxClosing, Stall: cfg.Work.Patience / 50, Shared: cfg.Mu},
+		opening: make(chan struct{}, maxOpening), orphans: make(chan struct{}, 1),
+		records: make(map[string]*record[T]), watched: make(map[*record[T]]struct{}),
+	}
+	s.policy = newPolicy(s)
+	return s
+}
+
+// Start lets the replica take tenants. The caller then calls ReconcileAll.
+func (s *Tenants[T]) Start() {
+	s.Work.Go(s.takeOrphans)
+	s.Work.Go(s.checkLeases)
+	s.policy.start()
+	s.Mu.Lock()
+	defer s.Mu.Unlock()
+	s.started = true
+}
+
+func (s *Tenants[T]) stopped() bool           { return s.Work.Life.Err() != nil }
+func (s *Tenants[T]) leaving() bool           { return s.Leaving.Err() != nil }
+func (s *Tenants[T]) isMe(p *state.Peer) bool { return p != nil && p.Owner == s.Me }
+
+// The caller of every method below holds the lock.
+
+// lookup returns a tenant's record for reading. It is never nil.
+func (s *Tenants[T]) lookup(name string) *record[T] {
+	if r := s.records[name]; r != nil {
+		return r
+	}
+	return &s.none
+}
+
+// record returns a tenant's record, and creates it if necessary. The caller must set
+// a field that keeps it before the next call of notify or tidy.
+func (s *Tenants[T]) record(name string) *record[T] {
+	r := s.records[name]
+	if r == nil {
+		r = &record[T]{name: name}
+		s.records[name] = r
+	}
+	return r
+}
+
+// tidy drops a record that holds nothing.
+func (s *Tenants[T]) tidy(r *record[T]) {
+	if r.phase == Absent && r.waiters == (waiters{}) && r.bars == 0 && r.failures == 0 && !r.inWarm && r.changed == nil && s.records[r.name] == r {
+		delete(s.records, r.name)
+	}
+}
+
+// Phase returns a tenant's phase.
+func (s *Tenants[T]) Phase(name string) Phase { return s.lookup(name).phase }
+
+// IsOpen reports whether a tenant is open on this replica.
+func (s *Tenants[T]) IsOpen(name string) bool { return s.lookup(name).tenancy != nil }
+
+// InUse reports whether the table must keep a tenant's entry.
+func (s *Tenants[T]) InUse(name string) bool { return s.Phase(name) != Absent }
+
+// NextChange returns a channel that is closed when the tenant's record or keys change.
+func (s *Tenants[T]) NextChange(name string) <-chan struct{} {
+	r := s.record(name)
+	if r.changed == nil {
+		r.changed = make(chan struct{})
+		s.watched[r] = struct{}{}
+	}
+	return r.changed
+}
+
+// AnyChange returns a channel that is closed when any record or key changes.
+func (s *Tenants[T]) AnyChange() <-chan struct{} {
+	if s.anyChange == nil {
+		s.anyChange = make(chan struct{})
+	}
+	return s.anyChange
+}
+
+// notify wakes the goroutines that wait for a change of the tenant.
+func (s *Tenants[T]) notify(r *record[T]) {
+	if r.changed != nil {
+		close(r.changed)
+		r.changed = nil
+		delete(s.watched, r)
+	}
+	if s.anyChange != nil {
+		close(s.anyChange)
+		s.anyChange = nil
+	}
+	s.tidy(r)
+}
+
+// NotifyAll wakes every goroutine that waits for a change.
+func (s *Tenants[T]) NotifyAll() {
+	s.notify(&s.none)
+	if watched := s.watched; len(watched) > 0 {
+		s.watched = make(map[*record[T]]struct{}) // a map never shrinks
+		for r := range watched {
+			s.notify(r)
+		}
+	}
+}
+
+// Prune drops the records that only departed waiters keep, or the failures of a
+// tenant that the table has dropped.
+func (s *Tenants[T]) Prune() {
+	s.NotifyAll()
+	if len(s.records) == s.present() {
+		return
+	}
+	for name, r := range s.records {
+		if r.failures > 0 && s.Table.Lookup(name) == nil {
+			r.failures = 0
+			s.tidy(r)
+		}
+	}
+}

@@ -1,0 +1,45 @@
+package task
+
+import (
+	"context"
+	"time"
+)
+
+// A Call is a running callback of the service. A panic becomes its error.
+type Call struct {
+	Returned chan struct{} // closed when the callback has returned
+	Err      error         // valid after that
+}
+
+// Call starts a callback.
+func (g *Group) Call(name string, callback func() error) *Call {
+	c := &Call{Returned: make(chan struct{})}
+	g.Go(func() {
+		defer close(c.Returned)
+		_, c.Err = Guard(name, func() (none struct{}, err error) { return none, callback() })
+	})
+	return c
+}
+
+// Wait waits for the callback until grace has passed since ctx was cancelled, and
+// reports whether it has returned.
+func (c *Call) Wait(ctx context.Context, grace time.Duration) bool {
+	select {
+	case <-c.Returned:
+		return true
+	case <-ctx.Done():
+		return c.WaitFor(grace)
+	}
+}
+
+// WaitFor waits for the callback for at most d, and reports whether it has returned.
+func (c *Call) WaitFor(d time.Duration) bool {
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-c.Returned:
+		return true
+	case <-timer.C:
+		return false
+	}
+}
