@@ -67,6 +67,13 @@ type Config[T any] struct {
 	// the lease, or after the OpenTimeout if Open has not returned by then. After an
 	// error another replica gets the tenant, and this one not for a while.
 	Open func(ctx context.Context, tenant string, lease *holder.Lease) (T, error)
+	// Sync, if set, makes everything that a request may have seen durable. It runs
+	// after each request and [Fleet.Do], also a failed one, and before each piece of a
+	// streamed response. The second lease check follows it. Calls can be concurrent.
+	//
+	// If it fails, the result is withheld and the error matches [tenure.ErrUnavailable]
+	// with an unknown outcome. An error that matches [ErrBroken] also reopens the tenant.
+	Sync func(t T, ctx context.Context) error
 	// Close, if it is set, ends what Open began. No request is under way any
 	// more, and the tenant is given up after it returns. If the lease was lost
 	// another replica may have the tenant already.

@@ -84,7 +84,7 @@ func Join[T any](ctx context.Context, cfg Config[T]) (*Fleet[T], error) {
 	f.initPeers()
 	f.work = &task.Group{Life: f.life, TTL: cfg.TTL, Patience: cfg.Patience}
 	f.tenants = local.New(local.Config[T]{
-		Service: local.Callbacks[T]{Warm: cfg.Warm, Open: cfg.Open, Close: cfg.Close, Erase: cfg.Erase},
+		Service: local.Callbacks[T]{Warm: cfg.Warm, Open: cfg.Open, Sync: cfg.Sync, Close: cfg.Close, Erase: cfg.Erase},
 		Store:   cfg.Cluster, Holder: f.holder, Me: f.me, Table: f.table, Mu: &f.mu, Work: f.work, Leaving: f.leaving,
 		Metrics: &f.metrics, Logger: cfg.Logger, OpenTimeout: cfg.OpenTimeout, MoveTime: cfg.moveTime(),
 		Demand: demand, MayBeListed: cfg.Tenants.filter(), Elsewhere: refer,

@@ -26,7 +26,8 @@ func PathValue(name string) func(*http.Request) string {
 // that is flushed or exceeds 1 MiB is sent in pieces, each after a check. The
 // request's context is cancelled when the lease ends, and when the tenant must
 // move and has waited long enough. The body cannot be read after that, and a stream
-// stays writable for 10% of Patience.
+// stays writable for 10% of Patience. A move does not wait for a stream: a response that
+// is hijacked, or flushed without a Content-Length.
 //
 // An error from serve is logged and becomes status 500. It becomes 503 if it matches
 // [tenure.ErrFenced], [tenure.ErrUnavailable] or [ErrBroken], or if a move cancelled
@@ -36,8 +37,8 @@ func (f *Fleet[T]) Handle(tenant func(*http.Request) string, serve func(w http.R
 	return f.handler(tenant, func(r *http.Request, x *httpproxy.Exchange) (Outcome, error) {
 		return f.Route(r.Context(), Call[T]{
 			Tenant: x.Tenant, Method: r.Pattern, Forward: forwardHTTP(x),
-			Serve: func(ctx context.Context, t T, lease *holder.Lease) error {
-				return x.Serve(ctx, lease, func(w http.ResponseWriter, r *http.Request) error { return serve(w, r, t) })
+			Serve: func(ctx context.Context, t T, _ *holder.Lease) error {
+				return x.Serve(ctx, local.GateOf(ctx), func(w http.ResponseWriter, r *http.Request) error { return serve(w, r, t) })
 			},
 		})
 	})

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"example.com/tenure"
 	"example.com/tenure/internal/fleet/link"
 	"example.com/tenure/internal/fleet/local"
 	"example.com/tenure/internal/fleet/state"
@@ -67,4 +68,19 @@ func (f *Fleet[T]) Do(ctx context.Context, tenant string, work func(ctx context.
 		return err
 	}
 	return request.Run(work)
+}
+
+// BeforeSend reports whether a running call may send a piece of its result. It calls
+// Config.Sync and then checks the lease. ctx is the context that [Fleet.Do] or
+// [Fleet.Route] passed to the call. [Fleet.Handle] does this for HTTP responses.
+//
+// It also marks the call as a stream, which is cancelled as soon as its tenant has to
+// close. A long poll calls it before it waits, so that it does not delay a move.
+func BeforeSend(ctx context.Context) error {
+	gate := local.GateOf(ctx)
+	if gate == nil {
+		return &tenure.InvalidError{Field: "ctx", Value: "outside a request", Bound: "the context of a call in Do, Route or Handle"}
+	}
+	gate.MarkStream()
+	return gate.AssertHeld()
 }

@@ -37,7 +37,7 @@ type Call[T any] struct {
 	// Method names the kind of call, such as an HTTP pattern or a gRPC method.
 	Method string
 	// Serve runs the call on this replica, like the work of [Fleet.Do]. A call
-	// that sends results before it returns must check the lease before each.
+	// that sends results before it returns must call [BeforeSend] before each.
 	Serve func(ctx context.Context, t T, lease *holder.Lease) error
 	// Delete makes the call [Fleet.Delete]. Serve is then not used.
 	Delete bool

@@ -22,7 +22,9 @@ type admission struct {
 // A request is an element of an admission's list.
 type request struct {
 	route        string
+	ctx          requestContext
 	began        time.Time
+	sent         time.Time // when a stream sent its last piece; zero for other requests
 	older, newer *request
 }
 
@@ -104,6 +106,30 @@ func (a *admission) leave(r *request) {
 			close(h.quiet)
 			h.quiet = nil
 		}
+	}
+}
+
+// noteSent records that a stream has sent a piece. isStream makes r a stream.
+func (a *admission) noteSent(r *request, isStream bool) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if isStream || !r.sent.IsZero() {
+		r.sent = time.Now()
+	}
+}
+
+// cancelStreams cancels the streams that have sent nothing for silence.
+func (a *admission) cancelStreams(silence time.Duration) {
+	var streams []*request
+	a.mu.Lock()
+	for r := a.newest; r != nil; r = r.older {
+		if !r.sent.IsZero() && time.Since(r.sent) >= silence {
+			streams = append(streams, r)
+		}
+	}
+	a.mu.Unlock()
+	for _, r := range streams {
+		r.ctx.interrupt()
 	}
 }
 

@@ -87,6 +87,12 @@ func (s *Tenants[T]) awaitRequests(r *record[T], p *tenancy[T], taker *state.Pee
 			s.cancelRequests(r, p, quiet)
 			return true
 		}
+		// A stream has no end to wait for. One that is still sending gets a moment to finish.
+		if grace := s.Work.Patience / 50; time.Since(began) < grace {
+			p.requests.cancelStreams(grace)
+		} else {
+			p.requests.cancelStreams(0)
+		}
 		select {
 		case <-quiet:
 			return true
@@ -122,7 +128,7 @@ func (s *Tenants[T]) relieve(r *record[T], p *tenancy[T], held time.Duration) {
 	limit := admitNone
 	switch {
 	case r.reason == Broken || r.reason == Delete || p.ctx.Err() != nil:
-	case max(held, time.Since(newest)) < s.reliefPeriod(): // older requests are streams, or too slow to admit more of
+	case max(held, time.Since(newest)) < s.reliefPeriod(): // older requests are too slow to admit more of
 		limit = admitAll
 	case held < s.Work.Patience*3/5:
 		limit = admitNested

@@ -12,6 +12,9 @@ import (
 // value stands for any tenant.
 type inside struct{ tenant string }
 
+// gateKey is the context key of a request's Gate.
+type gateKey struct{}
+
 // Nested reports whether ctx belongs to a request of any tenant.
 func Nested(ctx context.Context) bool { return ctx.Value(inside{}) != nil }
 
@@ -26,12 +29,15 @@ type requestContext struct {
 	tenant          string
 	lease           *holder.Lease
 	tenancy         context.Context
+	gate            Gate
 
-	mu      sync.Mutex // serializes bind and end
-	ended   atomic.Bool
-	isBound atomic.Bool // bound and release are set
-	bound   context.Context
-	release func()
+	mu          sync.Mutex // serializes bind and end
+	ended       atomic.Bool
+	interrupted atomic.Bool
+	isBound     atomic.Bool // bound, cancel and release are set
+	bound       context.Context
+	cancel      context.CancelCauseFunc
+	release     func()
 }
 
 func (c *requestContext) Done() <-chan struct{} { return c.bind().Done() }
@@ -46,6 +52,9 @@ func (c *requestContext) Err() error {
 func (c *requestContext) Value(key any) any {
 	if in, ok := key.(inside); ok && (in.tenant == "" || in.tenant == c.tenant) {
 		return true
+	}
+	if key == (gateKey{}) {
+		return c.gate
 	}
 	if c.isBound.Load() {
 		return c.bound.Value(key) // context.Cause and derived contexts look it up this way
@@ -65,7 +74,7 @@ func (c *requestContext) bind() context.Context {
 	bound, cancel := c.lease.WithContext(c.Context)
 	interrupt := func() { cancel(context.Cause(c.tenancy)) }
 	stop := context.AfterFunc(c.tenancy, interrupt)
-	c.bound, c.release = bound, func() { stop(); cancel(nil) }
+	c.bound, c.cancel, c.release = bound, cancel, func() { stop(); cancel(nil) }
 	if c.ended.Load() {
 		c.release()
 	} else if c.tenancy.Err() != nil {
@@ -73,6 +82,21 @@ func (c *requestContext) bind() context.Context {
 	}
 	c.isBound.Store(true)
 	return bound
+}
+
+// interrupt cancels this request alone, because its tenant has to close.
+func (c *requestContext) interrupt() {
+	c.interrupted.Store(true)
+	c.bind()
+	c.cancel(ErrMoved)
+}
+
+// closeCause returns why a close has cancelled the request, or nil.
+func (c *requestContext) closeCause() error {
+	if c.interrupted.Load() {
+		return ErrMoved
+	}
+	return context.Cause(c.tenancy)
 }
 
 func (c *requestContext) end() {

@@ -4,7 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 
+	"github.com/hashicorp/go-hclog"
+
+	"example.com/tenure"
 	"example.com/tenure/holder"
 	"example.com/tenure/internal/tenanterr"
 )
@@ -12,9 +16,9 @@ import (
 // A Request is a call that has entered its tenant. The tenant stays open until Run returns.
 type Request[T any] struct {
 	request
-	ctx     requestContext
 	tenants *Tenants[T]
 	tenancy *tenancy[T]
+	syncErr atomic.Pointer[syncError] // the first failure of Sync
 }
 
 // admit is where every request enters, and Run where it leaves. It returns nil if the
@@ -24,10 +28,8 @@ func (s *Tenants[T]) admit(ctx context.Context, q *Query, r *record[T]) *Request
 	if p.lease.AssertHeld() != nil || p.opened.Err() != nil {
 		return nil // another replica may have the tenant, or what Open started has stopped
 	}
-	c := &Request[T]{
-		request: request{route: q.Route}, tenants: s, tenancy: p,
-		ctx: requestContext{Context: ctx, tenant: r.name, lease: p.lease, tenancy: p.ctx},
-	}
+	c := &Request[T]{tenants: s, tenancy: p}
+	c.request = request{route: q.Route, ctx: requestContext{Context: ctx, tenant: r.name, lease: p.lease, tenancy: p.ctx, gate: c}}
 	if !p.requests.enter(ctx, q, &c.request) {
 		return nil
 	}
@@ -43,14 +45,94 @@ func (c *Request[T]) Lease() *holder.Lease { return c.tenancy.lease }
 // Run calls work between two checks of the gate, and ends the request.
 func (c *Request[T]) Run(work func(ctx context.Context, t T) error) error {
 	p := c.tenancy
-	defer p.requests.leave(&c.request)
-	defer c.ctx.end()
-	err := p.lease.Do(c.ctx.Context, func(context.Context) error { return work(&c.ctx, p.value) })
-	if cause := context.Cause(p.ctx); err != nil && cause != nil && !errors.Is(err, cause) { // a database says only that it was cancelled
+	defer c.leave()
+	broken := false
+	err := p.lease.Do(c.ctx.Context, func(context.Context) error {
+		err := work(&c.ctx, p.value)
+		broken = errors.Is(err, tenanterr.ErrBroken)
+		return c.settle(err)
+	})
+	if cause := c.ctx.closeCause(); err != nil && cause != nil && !errors.Is(err, cause) { // a database says only that it was cancelled
 		err = fmt.Errorf("%w: %w", cause, err)
 	}
-	if errors.Is(err, tenanterr.ErrBroken) {
+	if broken || errors.Is(err, tenanterr.ErrBroken) {
 		c.tenants.Reopen(c.ctx.tenant, err)
 	}
 	return err
 }
+
+func (c *Request[T]) leave() {
+	c.ctx.end()
+	c.tenancy.requests.leave(&c.request)
+}
+
+// settle runs when a request's work has returned, before the second check of the gate
+// and before the response leaves. It returns the request's result. Even an error of the
+// work can reveal state, so a failure here replaces it.
+func (c *Request[T]) settle(result error) error {
+	if err := c.sync(); err != nil {
+		return err
+	}
+	return result
+}
+
+// sync calls Sync. One failure fails the rest of the request, so that a stream cannot
+// continue after a lost piece.
+func (c *Request[T]) sync() error {
+	s := c.tenants
+	if s.Service.Sync == nil {
+		return nil
+	}
+	if c.syncErr.Load() == nil {
+		err := s.Service.Sync(c.tenancy.value, &c.ctx)
+		if err == nil {
+			return nil
+		}
+		if c.syncErr.CompareAndSwap(nil, &syncError{err}) && c.ctx.Err() == nil {
+			s.log.Log(hclog.Warn, "failed to sync a tenant", c.ctx.tenant, err)
+		}
+	}
+	return &tenure.UnavailableError{Key: c.tenancy.lease.Key(), MaybeApplied: true, Reason: "Sync failed", Err: c.syncErr.Load()}
+}
+
+// A syncError keeps the cause from clients. Only ErrBroken matches through it: any other
+// match, such as ErrNoTenant, would turn the unknown outcome into a definite one.
+type syncError struct{ cause error }
+
+func (*syncError) Error() string { return "the result may not be durable" }
+
+func (e *syncError) Is(target error) bool {
+	return target == tenanterr.ErrBroken && errors.Is(e.cause, target)
+}
+
+// A Gate guards the pieces that a request sends before it returns.
+type Gate interface {
+	// AssertHeld calls Sync and then checks the lease. It precedes each piece.
+	AssertHeld() error
+	// MarkStream declares that the response has no known end. A close then cancels
+	// the request instead of waiting for it.
+	MarkStream()
+}
+
+// GateOf returns the gate of the innermost request that ctx belongs to, or nil.
+func GateOf(ctx context.Context) Gate {
+	gate, _ := ctx.Value(gateKey{}).(Gate)
+	return gate
+}
+
+var errEnded = errors.New("the request has ended")
+
+// AssertHeld implements [Gate].
+func (c *Request[T]) AssertHeld() error {
+	if c.ctx.ended.Load() {
+		return errEnded // the tenant may be closed
+	}
+	if err := c.sync(); err != nil {
+		return err
+	}
+	c.tenancy.requests.noteSent(&c.request, false)
+	return c.tenancy.lease.AssertHeld()
+}
+
+// MarkStream implements [Gate].
+func (c *Request[T]) MarkStream() { c.tenancy.requests.noteSent(&c.request, true) }

@@ -34,6 +34,7 @@ var (
 type Callbacks[T any] struct {
 	Warm  func(ctx context.Context, tenant string) error
 	Open  func(ctx context.Context, tenant string, lease *holder.Lease) (T, error)
+	Sync  func(T, context.Context) error
 	Close func(T) error
 	Erase func(ctx context.Context, tenant string, lease *holder.Lease) error
 }
