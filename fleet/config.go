@@ -94,6 +94,13 @@ type Config[T any] struct {
 	// return within the Patience after that, another replica gets the tenant when
 	// the lease has expired. 0 is DefaultOpenTimeout.
 	OpenTimeout time.Duration
+	// MaxOpening limits the concurrent calls of Open, and so the load that a failover or
+	// a burst of wakes puts on the store. If none of them returns for three times
+	// Patience, they may be hung, and half as many more start. 0 is DefaultMaxOpening.
+	MaxOpening int
+	// MaxClosing limits the concurrent calls of Close in the same way. With 0 the limit
+	// is 64, and rises up to 1,024 while calls take less than 20% of Patience.
+	MaxClosing int
 	// Quiet is how long the fleet has to have been the same before tenants are
 	// moved for balance, and how long one that has moved stays. 0 is
 	// DefaultQuiet.
@@ -112,6 +119,7 @@ const (
 	DefaultPatience    = 5 * time.Second
 	DefaultOpenTimeout = time.Minute
 	DefaultQuiet       = time.Minute
+	DefaultMaxOpening  = 64
 )
 
 var defaultDialer = net.Dialer{Timeout: time.Second}
@@ -135,6 +143,10 @@ func (c Config[T]) validate() (Config[T], error) {
 	c.TTL = cmp.Or(c.TTL, holder.DefaultTTL)
 	if least := min(c.Patience, c.OpenTimeout, c.Quiet); least < 0 {
 		return c, &tenure.InvalidError{Field: "patience", Value: fmt.Sprint(least), Bound: "a positive duration, as the open timeout and quiet"}
+	}
+	c.MaxOpening = cmp.Or(c.MaxOpening, DefaultMaxOpening)
+	if err := cmp.Or(validateLimit("max_opening", c.MaxOpening), validateLimit("max_closing", c.MaxClosing)); err != nil {
+		return c, err
 	}
 	if c.Close == nil {
 		c.Close = func(T) error { return nil }
@@ -161,6 +173,13 @@ func (c Config[T]) moveTime() time.Duration { return c.TTL + 4*c.Patience }
 func validateName(field, name string, most int) error {
 	if name == "" || len(name) > most || strings.ContainsAny(name, "/?") || tenure.ValidateKey(name) != nil {
 		return &tenure.InvalidError{Field: field, Value: fmt.Sprintf("%.64q", name), Bound: fmt.Sprintf("1 to %d bytes of UTF-8 without control characters, slashes and question marks", most)}
+	}
+	return nil
+}
+
+func validateLimit(field string, limit int) error {
+	if limit < 0 || limit > 1_000_000 {
+		return &tenure.InvalidError{Field: field, Value: fmt.Sprint(limit), Bound: "1 to 1000000, or 0 for the default"}
 	}
 	return nil
 }

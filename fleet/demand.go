@@ -47,6 +47,13 @@ func OnDemand(d Demand) Tenants {
 	return Tenants{demand: &d}
 }
 
+// Background marks the calls that use the returned context as background work, such as a
+// job over all tenants. In an [OnDemand] fleet, such a call wakes its tenant only after the
+// wakes of other requests, and evicts no tenant that had a request in the last minute. If
+// that leaves no slot, it fails with [ErrFull]. It does not keep a tenant awake, and a
+// tenant that only background work has used closes afterwards.
+func Background(ctx context.Context) context.Context { return local.WithBackground(ctx) }
+
 // validate returns nil for a fleet that is not on-demand.
 func (d *Demand) validate() (*local.Demand, error) {
 	switch {

@@ -17,8 +17,11 @@ import (
 // When ctx ends Drain returns its error, and what is left goes with Close.
 //
 // An [OnDemand] tenant that has been idle for a minute is closed instead of moved.
+//
+// The error names every tenant whose Close failed or still hangs, and wraps the causes.
+// Close the fleet after an error, too.
 func (f *Fleet[T]) Drain(ctx context.Context) error {
-	f.tenants.CloseInactive(ctx)
+	f.tenants.BeginDrain(ctx)
 	f.leave()
 	defer f.markDrained()
 	return f.tenants.Drain(ctx)

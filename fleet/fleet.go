@@ -87,7 +87,7 @@ func Join[T any](ctx context.Context, cfg Config[T]) (*Fleet[T], error) {
 		Service: local.Callbacks[T]{Warm: cfg.Warm, Open: cfg.Open, Sync: cfg.Sync, Close: cfg.Close, Erase: cfg.Erase},
 		Store:   cfg.Cluster, Holder: f.holder, Me: f.me, Table: f.table, Mu: &f.mu, Work: f.work, Leaving: f.leaving,
 		Metrics: &f.metrics, Logger: cfg.Logger, OpenTimeout: cfg.OpenTimeout, MoveTime: cfg.moveTime(),
-		Demand: demand, MayBeListed: cfg.Tenants.filter(), Elsewhere: refer,
+		MaxOpening: cfg.MaxOpening, MaxClosing: cfg.MaxClosing, Demand: demand, MayBeListed: cfg.Tenants.filter(), Elsewhere: refer,
 	})
 	f.planner = planner.New(planner.Config{
 		Store: cfg.Cluster, Holder: f.holder, Table: f.table, Mu: &f.mu, Work: f.work, Logger: cfg.Logger,
@@ -140,28 +140,21 @@ func (f *Fleet[T]) startServing(ctx context.Context) error {
 	return nil
 }
 
-// Close ends this replica's part: requests under way are cancelled, tenants that
-// are still here are closed and released, and nothing of the fleet runs any more
-// when it returns. It takes a few times the Patience at most. Drain it before to
-// hand the tenants over without a gap.
+// Close stops the replica. It cancels running requests, and closes and releases the
+// remaining tenants. Call [Fleet.Drain] first to hand them over without a gap.
+//
+// Close waits for a few times Patience, and longer only while tenants still get their
+// turn to close. Its error names every tenant whose Close failed or did not finish, and
+// wraps the causes. It does not repeat the failures that Drain has returned.
 func (f *Fleet[T]) Close() error {
 	f.leave()
 	f.mu.Lock()
 	f.end(ErrClosed) // with the lock held: nobody who sees that it has not ended starts more work
 	f.tenants.Stop()
 	f.mu.Unlock()
-	done := make(chan struct{})
-	go func() {
-		f.work.Wait()
-		close(done)
-	}()
-	late := time.NewTimer(3 * f.cfg.Patience)
-	defer late.Stop()
-	var err error
-	select {
-	case <-done:
-	case <-late.C:
-		err = fmt.Errorf("close replica %s: a tenant is not closed, because a request or a callback (Open, Close, Erase, Exists or the tenant list) does not return", f.me)
+	err := f.tenants.Wait()
+	if err != nil {
+		err = fmt.Errorf("close replica %s: %w", f.me, err)
 	}
 	f.peers.close()
 	if t, ok := f.cfg.Transport.(interface{ CloseIdleConnections() }); ok {

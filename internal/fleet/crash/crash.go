@@ -55,11 +55,14 @@ func (w *Watch) QuarantineError(name string) error {
 	return &tenure.UnavailableError{Key: w.names.Tenant(name), Reason: "the tenant has crashed replicas and is quarantined until " + until}
 }
 
+// A Pause calls wait, and meanwhile gives up what other tenants need.
+type Pause func(wait func())
+
 // Begin writes the evidence that remains if the process dies before done
 // is called. Normally that is one key for all concurrent calls. After a crash each
 // tenant gets a trial key, and tenants whose trial failed take turns, so that the
-// next crash points to one of them. beforeTurn is called before such a wait.
-func (w *Watch) Begin(name string, beforeTurn func()) (done func(ran bool), err error) {
+// next crash points to one of them. Such a wait runs inside pause.
+func (w *Watch) Begin(name string, pause Pause) (done func(ran bool), err error) {
 	w.Mu.Lock()
 	s, crashed, err := w.Table.Suspicion(name), w.Table.CrashedOpening(), w.QuarantineError(name)
 	w.Mu.Unlock()
@@ -72,8 +75,7 @@ func (w *Watch) Begin(name string, beforeTurn func()) (done func(ran bool), err 
 	}
 	endTurn := func() {}
 	if s.Crashes > 0 {
-		beforeTurn()
-		endTurn = w.awaitTurn(s.Crashes)
+		pause(func() { endTurn = w.awaitTurn(s.Crashes) })
 	}
 	removeTrial := w.writeTrial(name, s.Crashes+1)
 	return func(ran bool) {

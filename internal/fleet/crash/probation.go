@@ -25,7 +25,7 @@ func (w *Watch) probationTime() time.Duration { return 3 * min(w.Work.Patience, 
 
 // BeginOpen is like Begin, but in a crash loop the evidence also covers
 // the probation after Open.
-func (w *Watch) BeginOpen(name string, lease *holder.Lease, beforeWait func()) (done func(ran bool), err error) {
+func (w *Watch) BeginOpen(name string, lease *holder.Lease, pause Pause) (done func(ran bool), err error) {
 	w.Mu.Lock()
 	trials, loop, err := w.Table.Suspicion(name), w.Table.CrashLoop(), w.QuarantineError(name)
 	failed, alone := w.Table.FailedProbations(name)
@@ -34,8 +34,8 @@ func (w *Watch) BeginOpen(name string, lease *holder.Lease, beforeWait func()) (
 	case err != nil:
 		return nil, err
 	case trials.Released || trials.Crashes >= state.QuarantineAfter || alone && failed.Crashes >= trialAfter:
-		beforeWait()
-		endTurn := w.awaitTurn(state.QuarantineAfter)
+		var endTurn func()
+		pause(func() { endTurn = w.awaitTurn(state.QuarantineAfter) })
 		remove := w.writeTrial(name, max(trials.Crashes+1, state.QuarantineAfter))
 		trials.Keys = append(trials.Keys, failed.Keys...)
 		return func(ran bool) {
@@ -45,12 +45,11 @@ func (w *Watch) BeginOpen(name string, lease *holder.Lease, beforeWait func()) (
 			})
 		}, nil
 	case !loop && failed.Crashes == 0:
-		return w.Begin(name, beforeWait)
+		return w.Begin(name, pause)
 	case !alone && failed.Crashes >= splitAfter:
-		beforeWait()
-		task.Sleep(w.Leaving, time.Until(w.groupStart()))
+		pause(func() { task.Sleep(w.Leaving, time.Until(w.groupStart())) })
 	}
-	opened, err := w.Begin(name, beforeWait)
+	opened, err := w.Begin(name, pause)
 	if err != nil {
 		return nil, err
 	}

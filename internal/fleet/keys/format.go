@@ -83,6 +83,9 @@ func (f Fleet) DemandMark() string { return f.Key(OnDemand) }
 // Full is held by a replica that cannot open another tenant.
 func (f Fleet) Full(owner string) string { return f.Key(Full, owner) }
 
+// Backlog is held by a replica whose tenants wait for their turn to open.
+func (f Fleet) Backlog(owner string) string { return f.Key(Backlog, owner) }
+
 // Counts is held by a replica that has evicted tenants or refused requests.
 func (f Fleet) Counts(owner string, evictions, refusals uint64) string {
 	return f.Key(Counts, owner, strconv.FormatUint(evictions, 10), strconv.FormatUint(refusals, 10))

@@ -16,7 +16,7 @@ func TestFormats(t *testing.T) {
 		"f/m/r/1?addr=h%3A1&leaving=1&v=2": f.Member("r/1", Member{Addr: "h:1", Leaving: true}, url.Values{"v": {"2"}}),
 		"f/move/a":                         f.Move("a"), "f/bar/r/1/a": f.Bar("r/1", "a"), "f/unserved/7/a": f.Unserved("a", at),
 		"f/cordon/r": f.Cordon("r"), "f/retired/a": f.Retired("a"), "f/on-demand": f.DemandMark(),
-		"f/full/r/1": f.Full("r/1"), "f/counts/r/1/2/3": f.Counts("r/1", 2, 3),
+		"f/backlog/r/1": f.Backlog("r/1"), "f/full/r/1": f.Full("r/1"), "f/counts/r/1/2/3": f.Counts("r/1", 2, 3),
 		"f/weight/5/a": f.Weight("a", 5), "f/mean/5/r/1": f.Mean("r/1", 5), "f/unreachable/r/1/s/2": f.Unreachable("r/1", "s/2"),
 		"f/opening/r/1/4": f.Opening("r/1", 4), "f/opened/r/1/4": f.Opened("r/1", 4),
 		"f/trial/r/1/2/7001/a": f.Trial("r/1", "a", 2, at), "f/probation/r/1/2/7001/a": f.Probation("r/1", "a", 2, at),

@@ -24,6 +24,7 @@ const (
 	Retired     Kind = "retired"
 	OnDemand    Kind = "on-demand"
 	Full        Kind = "full"
+	Backlog     Kind = "backlog"
 	Counts      Kind = "counts"
 	Weight      Kind = "weight"
 	Mean        Kind = "mean"
@@ -53,6 +54,7 @@ var kinds = map[Kind]traits{
 	Retired:     {reserve: true},
 	OnDemand:    {reserve: true, single: true},
 	Full:        {reserve: true, message: true},
+	Backlog:     {reserve: true, message: true},
 	Counts:      {reserve: true, message: true},
 	Weight:      {reserve: true, message: true},
 	Mean:        {reserve: true, message: true},

@@ -23,13 +23,14 @@ const watchDelay = 10 * time.Millisecond
 // An attempt is one try to get a tenant's lease, and then to open or erase it. The
 // lock guards its fields.
 type attempt struct {
-	planned bool     // the tenant is handed to this replica, and not claimed by it
-	epoch   uint64   // of the previous tenure
-	ready   bool     // the owner may have released the tenant to it, so it cannot be aborted
-	aborted bool     // it has become obsolete
-	full    bool     // it waits for a slot
-	refusal *refusal // why it failed, if waiting requests must fail too
-	cancel  context.CancelFunc
+	planned    bool     // the tenant is handed to this replica, and not claimed by it
+	epoch      uint64   // of the previous tenure
+	ready      bool     // the owner may have released the tenant to it, so it cannot be aborted
+	aborted    bool     // it has become obsolete
+	background bool     // only background work has waited for it
+	full       bool     // it waits for a slot
+	refusal    *refusal // why it failed, if waiting requests must fail too
+	cancel     context.CancelFunc
 }
 
 func (a *attempt) abort() {
@@ -55,7 +56,7 @@ func (s *Tenants[T]) begin(name string, phase Phase, a *attempt) *record[T] {
 var errNotHandedOver = errors.New("the tenant's owner did not hand it over")
 
 // start runs an attempt in its own goroutine. The caller holds the lock.
-func (s *Tenants[T]) start(name string, planned bool, run func(context.Context, *record[T], *attempt) error) {
+func (s *Tenants[T]) start(name string, planned bool, run func(context.Context, *record[T], *attempt) error) *attempt {
 	ctx, cancel := context.WithTimeoutCause(s.Work.Life, s.MoveTime, errNotHandedOver)
 	a := &attempt{planned: planned, cancel: cancel}
 	if t := s.Table.Lookup(name); t != nil {
@@ -66,6 +67,7 @@ func (s *Tenants[T]) start(name string, planned bool, run func(context.Context, 
 		defer cancel()
 		s.finish(r, a, run(ctx, r, a))
 	})
+	return a
 }
 
 // finish ends an attempt. Unless it has opened the tenant, the tenant becomes Absent.
@@ -146,8 +148,9 @@ func (s *Tenants[T]) giveBack(t *state.Tenant) {
 	})
 }
 
-// maxArriving is how many moved tenants may wait for or be in Open before further moves pause.
-const maxArriving = 3 * maxOpening
+// arrivingPerTurn limits the moved tenants that wait for or are in Open, as a multiple
+// of MaxOpening. Further moves pause.
+const arrivingPerTurn = 3
 
 // receive is the target's side of a planned move. The owner releases the lease to this
 // replica once it sees the move key.
@@ -160,7 +163,7 @@ func (s *Tenants[T]) receive(ctx context.Context, r *record[T], a *attempt) erro
 			return err
 		}
 	}
-	for s.arriving.Load() >= maxArriving && ctx.Err() == nil { // the owner keeps serving meanwhile
+	for int(s.arriving.Load()) >= arrivingPerTurn*s.MaxOpening && ctx.Err() == nil { // the owner keeps serving meanwhile
 		task.Sleep(ctx, watchDelay)
 	}
 	if ctx.Err() != nil {
@@ -185,7 +188,7 @@ func (s *Tenants[T]) receive(ctx context.Context, r *record[T], a *attempt) erro
 	}
 	s.arriving.Add(1)
 	defer s.arriving.Add(-1)
-	return s.open(r, lease)
+	return s.open(r, lease, bulk, nil)
 }
 
 // moveRequestID derives the request ID of a move from the epoch of its move key, which
@@ -194,7 +197,7 @@ func moveRequestID(ticket uint64) string { return fmt.Sprintf("move-%d", ticket)
 
 // warm calls Warm, and bars this replica from the tenant if that fails.
 func (s *Tenants[T]) warm(ctx context.Context, r *record[T]) error {
-	done, err := s.crashes.Begin(r.name, func() {})
+	done, err := s.crashes.Begin(r.name, func(wait func()) { wait() })
 	if err != nil {
 		return err
 	}

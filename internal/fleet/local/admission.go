@@ -12,7 +12,7 @@ import (
 type admission struct {
 	mu     sync.Mutex
 	newest *request  // head of the list of running requests
-	used   time.Time // when the last request finished
+	used   time.Time // when the last request finished, other than background work
 	held   *hold     // nil while requests enter freely
 
 	finished uint64        // requests so far
@@ -23,6 +23,7 @@ type admission struct {
 type request struct {
 	route        string
 	ctx          requestContext
+	background   bool
 	began        time.Time
 	sent         time.Time // when a stream sent its last piece; zero for other requests
 	older, newer *request
@@ -97,9 +98,12 @@ func (a *admission) leave(r *request) {
 	} else {
 		a.newest = r.older
 	}
-	a.used = time.Now()
+	now := time.Now()
+	if !r.background {
+		a.used = now
+	}
 	a.finished++
-	a.busy += a.used.Sub(r.began)
+	a.busy += now.Sub(r.began)
 	if h := a.held; h != nil {
 		h.stalls = 0
 		if a.newest == nil && h.quiet != nil {

@@ -15,36 +15,87 @@ import (
 	"example.com/tenure/internal/fleet/state"
 )
 
-// maxClosing is how many tenants a replica closes concurrently, not counting slow ones.
-const maxClosing = 1024
+// By default, a replica runs minClosing calls of Close concurrently, and up to maxClosing
+// while they are fast.
+const (
+	minClosing = 64
+	maxClosing = 1024
+)
 
 // close begins to close an open tenant, or updates the reason of a close that has
 // begun. The caller holds the lock.
 func (s *Tenants[T]) close(r *record[T], reason Reason) {
-	if reason.overrides(r.reason) {
-		r.reason = reason
+	if r.phase == Serving || reason != Move {
+		r.reason = max(r.reason, reason)
 	}
-	if r.phase != Serving {
+	switch p := r.tenancy; {
+	case r.phase != Serving:
+	case r.reason >= Evicted || s.stopped():
+		p.closing.end()
+		s.hold(r, nil)
+	case p.closing == nil || p.closing.queued == nil:
+		p.closing = s.closing.request(bulk, func(t *turn) { s.hold(r, t) })
+	}
+}
+
+// taker returns the replica that is ready to take over an open tenant, or nil. It counts
+// only if the table shows this tenure: it may be ready for an earlier one. The caller
+// holds the lock.
+func (s *Tenants[T]) taker(t *state.Tenant, p *tenancy[T]) *state.Peer {
+	if t.Taker.Runs() && !s.isMe(t.Taker) && t.Epoch >= p.lease.Epoch() {
+		return t.Taker
+	}
+	return nil
+}
+
+// hold stops admitting requests, and closes the tenant once the running ones have
+// finished. t is its turn to call Close, or nil. The caller holds the lock.
+func (s *Tenants[T]) hold(r *record[T], t *turn) {
+	p, tenant := r.tenancy, s.Table.Tenant(r.name)
+	taker, moves := s.taker(tenant, p), r.reason == Move
+	if r.reason == NoReason || moves && taker == nil { // the reason has passed while it waited
+		r.reason = NoReason
+		t.end()
 		return
 	}
-	s.transition(r, Holding)
-	p, t := r.tenancy, s.Table.Tenant(r.name)
-	began, quiet := time.Now(), p.requests.hold()
-	var taker *state.Peer
-	if reason == Move {
-		taker = t.Taker
+	if r.reason == Idle {
+		s.Metrics.Evicted("idle")
 	}
-	_, why := t.Proposed()
+	s.transition(r, Holding)
+	began, quiet := time.Now(), p.requests.hold()
+	_, why := tenant.Proposed()
 	why = cmp.Or(why, s.Table.Vacates(s.Table.Peer(s.Me)), placement.Balance)
-	s.closers.Go(func() {
-		if !s.awaitRequests(r, p, taker, quiet) {
-			return
+	proceed := func(t *turn) {
+		s.closers.Go(func() {
+			reopens, err := s.closeAndRelease(r, p, t)
+			if err != nil {
+				s.log.Log(hclog.Warn, "failed to close or release a tenant", r.name, err)
+			} else if moves && !reopens {
+				s.Metrics.Moved(string(why), time.Since(began))
+			}
+		})
+	}
+	whenQuiet := func() {
+		if t.running() {
+			proceed(t)
+		} else {
+			s.closing.request(urgent, proceed)
 		}
-		reopens, err := s.closeAndRelease(r, p)
-		if err != nil {
-			s.log.Log(hclog.Warn, "failed to close or release a tenant", r.name, err)
-		} else if taker != nil && !reopens {
-			s.Metrics.Moved(string(why), time.Since(began))
+	}
+	if isClosed(quiet) {
+		whenQuiet()
+		return
+	}
+	yield := time.AfterFunc(s.Work.Patience/50, t.free) // long requests must not block other tenants
+	s.closers.Go(func() {
+		closes := s.awaitRequests(r, p, taker, quiet)
+		s.Mu.Lock()
+		defer s.Mu.Unlock()
+		if !yield.Stop() || !closes {
+			t.end()
+		}
+		if closes {
+			whenQuiet()
 		}
 	})
 }
@@ -67,9 +118,6 @@ func (s *Tenants[T]) Reopen(name string, cause error) <-chan struct{} {
 // awaitRequests waits until no request of a held tenant runs. It returns false if the
 // tenant is served again, because the taker has withdrawn.
 func (s *Tenants[T]) awaitRequests(r *record[T], p *tenancy[T], taker *state.Peer, quiet <-chan struct{}) bool {
-	if _, busy := p.requests.activity(); !busy && taker == nil {
-		return true
-	}
 	began := time.Now()
 	check := time.NewTicker(max(s.Work.Patience/100, time.Millisecond))
 	defer check.Stop()
@@ -169,8 +217,9 @@ func (s *Tenants[T]) abandon(r *record[T], p *tenancy[T], what string) {
 	s.log.Log(hclog.Error, "a request, Open or Close does not return; the tenant moves when its lease expires", r.name, err)
 }
 
-// closeAndRelease closes a tenant that no request uses, and releases it to its successor.
-func (s *Tenants[T]) closeAndRelease(r *record[T], p *tenancy[T]) (reopens bool, err error) {
+// closeAndRelease closes a tenant that no request uses, and releases it to its
+// successor. t is its turn to call Close.
+func (s *Tenants[T]) closeAndRelease(r *record[T], p *tenancy[T], t *turn) (reopens bool, err error) {
 	lost := errors.Is(p.lease.Err(), tenure.ErrLost) // then a release grants nothing
 	s.Mu.Lock()
 	if r.phase != Stuck {
@@ -180,12 +229,17 @@ func (s *Tenants[T]) closeAndRelease(r *record[T], p *tenancy[T]) (reopens bool,
 	call := s.Work.Call("Close", func() error { return s.Service.Close(p.value) })
 	if !call.WaitFor(s.Work.Patience) {
 		s.abandon(r, p, "Close")
-		<-call.Returned
+		if !call.WaitFor(s.OpenTimeout) {
+			t.free() // it hangs, and is not merely slow
+			<-call.Returned
+		}
 	}
 	p.cancel(ErrMoved)
 	s.Mu.Lock()
-	if call.Err != nil {
-		r.lastErr = call.Err
+	if t.complete(call.Err == nil); call.Err != nil {
+		if r.lastErr = call.Err; s.unclean != nil {
+			s.unclean[r.name] = call.Err
+		}
 	}
 	to, stuck := s.successor(r, p), r.phase == Stuck
 	if !stuck {
@@ -207,16 +261,15 @@ func (s *Tenants[T]) closeAndRelease(r *record[T], p *tenancy[T]) (reopens bool,
 }
 
 // successor returns who gets a closed tenant's lease, or nil for anybody. A tenant
-// that may stay goes to this replica again, which spares the others an agreement. A
-// taker counts only if the table shows this tenure: it may be ready for an earlier
-// one. The caller holds the lock.
+// that may stay goes to this replica again, which spares the others an agreement.
+// The caller holds the lock.
 func (s *Tenants[T]) successor(r *record[T], p *tenancy[T]) *tenure.Successor {
 	t, me := s.Table.Tenant(r.name), s.Table.Peer(s.Me)
 	switch {
 	case r.reason == Delete:
 	case t.Retired:
 		return nil
-	case t.Taker.Runs() && t.Taker != me && t.Epoch >= p.lease.Epoch():
+	case s.taker(t, p) != nil:
 		return &tenure.Successor{Owner: t.Taker.Owner, RequestID: moveRequestID(t.Ticket), TTL: s.Work.TTL}
 	case !s.policy.permanent() && (r.waiters.requests == 0 || r.waiters.deletes > 0):
 		return nil // it sleeps
@@ -271,5 +324,5 @@ func (s *Tenants[T]) collect(r *record[T], requestID string, deleting deletion) 
 	if err != nil {
 		return err
 	}
-	return s.open(r, lease)
+	return s.open(r, lease, urgent, nil)
 }

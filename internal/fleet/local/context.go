@@ -15,6 +15,16 @@ type inside struct{ tenant string }
 // gateKey is the context key of a request's Gate.
 type gateKey struct{}
 
+type backgroundKey struct{}
+
+// WithBackground marks the requests that use ctx as background work.
+func WithBackground(ctx context.Context) context.Context {
+	return context.WithValue(ctx, backgroundKey{}, true)
+}
+
+// IsBackground reports whether ctx has the mark of WithBackground.
+func IsBackground(ctx context.Context) bool { return ctx.Value(backgroundKey{}) != nil }
+
 // Nested reports whether ctx belongs to a request of any tenant.
 func Nested(ctx context.Context) bool { return ctx.Value(inside{}) != nil }
 

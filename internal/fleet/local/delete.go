@@ -87,7 +87,7 @@ func (s *Tenants[T]) startDelete(r *record[T]) (result deletion, changed <-chan 
 		erased := make(deletion, 1)
 		result = erased
 		s.start(r.name, false, func(ctx context.Context, r *record[T], _ *attempt) error {
-			lease, err := s.acquireSleeping(ctx, r)
+			lease, err := s.acquireSleeping(ctx, r, s.ownerOverdue(r.name))
 			return s.finishDelete(r, erased, lease, err)
 		})
 	}

@@ -2,26 +2,21 @@ package local
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"time"
 
-	"example.com/tenure"
 	"example.com/tenure/holder"
 	"example.com/tenure/internal/fleet/task"
-	"example.com/tenure/internal/tenanterr"
 )
 
 // DemandOptions are the options of an on-demand replica's leases.
 const DemandOptions = holder.Presence | holder.Unrecorded
 
 const (
-	// maxChecking limits the concurrent calls of Exists.
-	maxChecking = 64
 	// evictAfter is how long a tenant must have been idle to lose its slot.
 	evictAfter = time.Second
 	// activeFor is how long after its last request a tenant counts as active. Drain
-	// moves only active tenants.
+	// moves only active tenants, and background work evicts none.
 	activeFor = time.Minute
 	// slotCheck is how often a full replica looks for a tenant to evict.
 	slotCheck = 50 * time.Millisecond
@@ -40,11 +35,12 @@ type Demand struct {
 // tenant needs its slot.
 type onDemand[T any] struct {
 	Demand
-	s        *Tenants[T]
-	checking chan struct{} // one token per running call of Exists
-	filled   chan struct{} // holds a token if full was set
+	s      *Tenants[T]
+	filled chan struct{} // holds a token if full was set
 
 	// The lock guards the rest.
+	checks    wakeQueue // for Exists
+	wakes     wakeQueue // from before a wake's eviction until Open returns
 	slots     slots
 	full      bool // a tenant found no slot, and none has become available since
 	evictions uint64
@@ -52,8 +48,10 @@ type onDemand[T any] struct {
 
 func newOnDemand[T any](s *Tenants[T]) *onDemand[T] {
 	return &onDemand[T]{
-		Demand: *s.Demand, s: s, checking: make(chan struct{}, maxChecking), filled: make(chan struct{}, 1),
-		slots: slots{limit: s.Demand.MaxOpen, taken: make(map[string]*slot)},
+		Demand: *s.Demand, s: s, filled: make(chan struct{}, 1),
+		checks: wakeQueue{limiter: limiter{mu: s.Mu, base: maxChecking}},
+		wakes:  wakeQueue{limiter: limiter{mu: s.Mu, base: s.MaxOpening, stall: s.opening.stall}},
+		slots:  slots{limit: s.Demand.MaxOpen, taken: make(map[string]*slot)},
 	}
 }
 
@@ -62,32 +60,11 @@ func (*onDemand[T]) leaseOptions() holder.Option { return DemandOptions }
 func (*onDemand[T]) rejected(string) bool        { return true }
 func (*onDemand[T]) revive(string) bool          { return false }
 func (d *onDemand[T]) left(name string)          { d.slots.free(name) }
+func (d *onDemand[T]) queued() int               { return d.wakes.queues[interactive].Len() }
 
 func (d *onDemand[T]) start() {
 	d.s.Work.Go(d.publishCapacity)
 	d.s.crashes.HoldOpening() // for the replica's whole life, so that a wake costs one commit
-}
-
-// claim wakes a sleeping tenant for the requests that wait for it.
-func (d *onDemand[T]) claim(ctx context.Context, r *record[T], a *attempt) error {
-	s := d.s
-	if err := d.checkExists(ctx, r.name); err != nil {
-		return err
-	}
-	wanted := func() bool {
-		return r.waiters.requests > 0 && r.waiters.deletes == 0 && s.isMe(s.Table.Nominee(r.name))
-	}
-	if err := d.awaitSlot(ctx, r, a, wanted); err != nil {
-		return err
-	}
-	lease, err := s.acquireSleeping(ctx, r)
-	if err != nil {
-		return err
-	}
-	if err = s.open(r, lease); err == nil {
-		s.Metrics.Woke()
-	}
-	return err
 }
 
 func (d *onDemand[T]) reserve(ctx context.Context, r *record[T], a *attempt) error {
@@ -95,55 +72,6 @@ func (d *onDemand[T]) reserve(ctx context.Context, r *record[T], a *attempt) err
 		to, _ := d.s.Table.Tenant(r.name).Proposed()
 		return d.s.isMe(to)
 	})
-}
-
-// checkExists returns a refusal unless Exists accepts the name.
-func (d *onDemand[T]) checkExists(attempt context.Context, name string) error {
-	if d.Exists == nil {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(attempt, d.s.Work.Patience)
-	defer cancel()
-	err := context.DeadlineExceeded
-	select {
-	case d.checking <- struct{}{}:
-		call := d.s.Work.Call("Exists", func() error {
-			defer func() { <-d.checking }()
-			exists, err := d.Exists(ctx, name)
-			if err == nil && !exists {
-				return tenanterr.ErrNoTenant
-			}
-			return err
-		})
-		if call.Wait(ctx, 0) {
-			err = call.Err
-		}
-	case <-ctx.Done():
-	}
-	if err == nil || attempt.Err() != nil {
-		return attempt.Err()
-	}
-	return &refusal{"Exists failed", err}
-}
-
-// acquireSleeping acquires the lease of a tenant that no replica serves. It
-// queues only behind an owner that is overdue or cannot serve the tenant.
-func (s *Tenants[T]) acquireSleeping(ctx context.Context, r *record[T]) (*holder.Lease, error) {
-	acquire := s.Holder.Acquire
-	s.Mu.Lock()
-	if t := s.Table.Lookup(r.name); t != nil && t.Owner != nil && !t.Served() {
-		acquire = s.Holder.AcquireWait
-	}
-	s.transition(r, Acquiring)
-	s.Mu.Unlock()
-	lease, err := acquire(ctx, s.keys.Tenant(r.name), s.policy.leaseOptions())
-	switch {
-	case errors.Is(err, tenure.ErrHeld):
-		task.Sleep(ctx, watchDelay) // the watch is about to name the winner
-	case err != nil && !errors.Is(ctx.Err(), context.Canceled):
-		err = &refusal{"the tenant's lease could not be acquired", err}
-	}
-	return lease, err
 }
 
 // idleFor returns how long no request has used or waited for a tenant. The
@@ -173,7 +101,7 @@ func (d *onDemand[T]) opened(r *record[T]) {
 			p.idle.Reset(left)
 			return
 		}
-		s.Metrics.Evicted("idle")
+		p.idle.Reset(d.Idle) // a request may cancel the close
 		s.close(r, Idle)
 	})
 }
@@ -184,10 +112,11 @@ func (d *onDemand[T]) awaitSlot(ctx context.Context, r *record[T], a *attempt, w
 	s := d.s
 	s.Mu.Lock()
 	defer s.Mu.Unlock()
-	slot := d.slots.request(r.name)
+	slot := d.slots.request(r.name, a.background)
 	defer d.slots.withdraw(slot)
 	var victimOver <-chan struct{}
 	var evicted time.Time
+	began := time.Now()
 	for d.slots.taken[r.name] == nil {
 		if ctx.Err() != nil || !wanted() {
 			return context.Canceled
@@ -195,7 +124,9 @@ func (d *onDemand[T]) awaitSlot(ctx context.Context, r *record[T], a *attempt, w
 		a.full = true
 		// Pick the next victim if the last one has reopened or is slow to close.
 		if victimOver == nil || isClosed(victimOver) || time.Since(evicted) >= evictAfter {
-			victimOver, evicted = d.evict(), time.Now()
+			// Background work returns its slots soon, and must not cost an active tenant its own.
+			sparing := slot.background || d.slots.background > 0 && time.Since(began) < evictAfter
+			victimOver, evicted = d.evict(sparing), time.Now()
 		}
 		changed := s.NextChange(r.name)
 		s.Mu.Unlock()
@@ -225,12 +156,17 @@ func (d *onDemand[T]) victim(age time.Duration) *record[T] {
 	return d.s.records[d.slots.victim(age, func(name string) bool { return d.s.lookup(name).idleFor() >= age })]
 }
 
-// evict starts to close a tenant, and returns its over channel. If no tenant is idle,
-// it declares the replica full and returns nil. The caller holds the lock.
-func (d *onDemand[T]) evict() <-chan struct{} {
-	victim := d.victim(evictAfter)
+// evict starts to close a tenant, and returns its over channel or nil. With sparing, it
+// closes no active tenant. Without, it declares the replica full if none is idle. The
+// caller holds the lock.
+func (d *onDemand[T]) evict(sparing bool) <-chan struct{} {
+	age := evictAfter
+	if sparing {
+		age = activeFor
+	}
+	victim := d.victim(age)
 	if victim == nil {
-		if !d.full {
+		if !d.full && !sparing {
 			d.full = true
 			task.Signal(d.filled)
 		}

@@ -2,22 +2,21 @@ package local
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math"
 	"time"
 )
 
-// CloseInactive closes the on-demand tenants that are not worth moving. It waits
-// briefly for them, because once this replica leaves, the planner moves every tenant
-// that it still holds.
-func (s *Tenants[T]) CloseInactive(ctx context.Context) {
-	if s.policy.permanent() {
-		return
-	}
+// BeginDrain closes the on-demand tenants that are not worth moving. It waits briefly
+// for them, because once this replica leaves, the planner moves every tenant that it
+// still holds.
+func (s *Tenants[T]) BeginDrain(ctx context.Context) {
 	var closing []<-chan struct{}
 	s.Mu.Lock()
+	s.collectFailures()
 	for _, r := range s.records {
-		if r.idleFor() >= activeFor {
+		if !s.policy.permanent() && r.idleFor() >= activeFor {
 			s.close(r, Shutdown)
 			closing = append(closing, r.tenancy.over)
 		}
@@ -34,18 +33,43 @@ func (s *Tenants[T]) CloseInactive(ctx context.Context) {
 	}
 }
 
+// collectFailures starts to keep the errors of Close for a report. The caller holds the lock.
+func (s *Tenants[T]) collectFailures() {
+	if s.unclean == nil {
+		s.unclean = make(closeError)
+	}
+}
+
 // Leave aborts the attempts to get tenants. The caller holds the lock, and has
 // cancelled Config.Leaving.
 func (s *Tenants[T]) Leave() {
 	s.leftAt = time.Now()
 	s.Table.MarkLeaving(s.Me)
+	s.collectFailures()
 	s.abortObsolete()
+	s.opening.lift() // the waiting tenants are released, and not opened
 	s.NotifyAll()
 }
 
 // Drain waits until a leaving replica has no tenants. It closes those that no other
-// replica takes over.
+// replica takes over. The error names each tenant whose Close has failed or hangs.
 func (s *Tenants[T]) Drain(ctx context.Context) error {
+	err := s.awaitEmpty(ctx)
+	s.Mu.Lock()
+	defer s.Mu.Unlock()
+	unclean := s.report(func(r *record[T]) error {
+		if r.phase == Stuck && r.tenancy.served {
+			return r.lastErr
+		}
+		return nil
+	})
+	if unclean == nil {
+		return err
+	}
+	return errors.Join(err, fmt.Errorf("drain: %w", unclean))
+}
+
+func (s *Tenants[T]) awaitEmpty(ctx context.Context) error {
 	patience := time.NewTimer(s.Work.Patience)
 	defer patience.Stop()
 	dismissed := -1 // the value of s.opens when all tenants were last closed
@@ -131,4 +155,40 @@ func (s *Tenants[T]) Stop() {
 		}
 	}
 	s.closeAll()
+}
+
+var (
+	errNotClosed = errors.New("it is not closed, because a request or a callback does not return")
+	errCallback  = errors.New("a callback (Warm, Erase, Exists or the tenant list) does not return")
+)
+
+// Wait waits after Stop until nothing of the replica runs. It gives up after three times
+// Patience, unless tenants still get their turn to close. The error names each tenant
+// that has not closed cleanly.
+func (s *Tenants[T]) Wait() error {
+	done := make(chan struct{})
+	go func() {
+		s.Work.Wait()
+		close(done)
+	}()
+	s.Mu.Lock()
+	defer s.Mu.Unlock()
+	for left := 3 * s.Work.Patience; left > 0 && !isClosed(done); left = 3*s.Work.Patience - time.Since(s.closing.backlogged) {
+		s.Mu.Unlock()
+		select {
+		case <-done:
+		case <-time.After(left):
+		}
+		s.Mu.Lock()
+	}
+	err := s.report(func(r *record[T]) error {
+		if r.tenancy != nil || r.phase == Opening {
+			return errNotClosed
+		}
+		return nil
+	})
+	if err == nil && !isClosed(done) && s.inPhase[Releasing] == 0 {
+		return errCallback
+	}
+	return err
 }

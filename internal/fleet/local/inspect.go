@@ -1,6 +1,7 @@
 package local
 
 import (
+	"context"
 	"iter"
 	"time"
 )
@@ -24,8 +25,10 @@ type Info struct {
 
 // A Running is a request that has entered its tenant.
 type Running struct {
-	Route string
-	Began time.Time
+	Route   string
+	Began   time.Time
+	Stream  bool // it has no known end
+	Context context.Context
 }
 
 // Inspect returns a tenant's record. Its phase is Absent if it has none. The caller
@@ -59,17 +62,17 @@ func (r *record[T]) info() Info {
 		defer a.mu.Unlock()
 		info.Epoch, info.Finished, info.Busy = p.lease.Epoch(), a.finished, a.busy
 		for c := a.newest; c != nil; c = c.older {
-			info.Running = append(info.Running, Running{Route: c.route, Began: c.began})
+			info.Running = append(info.Running, Running{Route: c.route, Began: c.began, Stream: !c.sent.IsZero(), Context: c.ctx.Context})
 		}
 	}
 	return info
 }
 
-// Sizes returns the number of records, and of taken or requested slots. The caller
-// holds the lock.
+// Sizes returns the number of records, and of taken or requested slots and wake
+// turns. The caller holds the lock.
 func (s *Tenants[T]) Sizes() (records, slots int) {
 	if d, ok := s.policy.(*onDemand[T]); ok {
-		slots = d.slots.byUse.Len() + d.slots.queue.Len()
+		slots = d.slots.byUse.Len() + d.slots.queue.Len() + d.slots.lastQueue.Len() + d.wakes.running + d.wakes.waiting()
 	}
 	return len(s.records) + len(s.watched), slots
 }

@@ -46,6 +46,9 @@ func (s *Tenants[T]) refused(name string, r *refusal) error {
 		s.Metrics.Refused("unknown")
 		return noTenant(name)
 	}
+	if r == overloaded {
+		s.Metrics.Refused("overloaded")
+	}
 	return &tenure.UnavailableError{Key: s.keys.Tenant(name), Reason: r.reason}
 }
 
@@ -73,8 +76,10 @@ func (s *Tenants[T]) Enter(ctx context.Context, q *Query) (*Request[T], error) {
 		}
 		request, changed, err = s.locate(ctx, q)
 	}
-	r.waiters.requests--
-	s.tidy(r)
+	if r.waiters.requests--; r.waiters.requests == 0 {
+		s.closeBackground(r)
+		s.notify(r) // a wake that is still queued ends
+	}
 	s.Mu.Unlock()
 	s.Metrics.Waited(time.Since(q.waiting))
 	return request, err
@@ -133,34 +138,38 @@ func (s *Tenants[T]) locate(ctx context.Context, q *Query) (*Request[T], <-chan 
 		return nil, nil, s.Elsewhere(Referral{Tenant: name, To: owner})
 	}
 	if mine && r.waiters.deletes == 0 && r.bars == 0 && s.canTake(name) {
-		s.start(name, false, s.policy.claim)
+		s.start(name, false, s.policy.claim).background = IsBackground(ctx)
 	}
-	if a := s.lookup(name).attempt; a != nil && a != q.attempt {
+	r = s.lookup(name)
+	if a := r.attempt; a != nil && a != q.attempt {
 		// An attempt that is older than the request may have missed a sign-up.
 		q.attempt, q.current = a, mine || q.attempt != nil
+		if a.background && !IsBackground(ctx) {
+			a.background = false
+			s.notify(r)
+		}
 	}
 	return nil, s.NextChange(name), nil
 }
 
-// stalledOwner returns the replica that is slow to hand a tenant over, or nil. Its
-// running requests may be waiting for one that waits here, which it can admit only
-// if that is forwarded. The caller holds the lock.
+// stalledOwner returns the replica that is slow to hand a tenant over, or nil. It may
+// still be serving the tenant while other tenants close. Or its running requests may be
+// waiting for one that waits here. The caller holds the lock.
 func (s *Tenants[T]) stalledOwner(name string) *state.Peer {
 	t := s.Table.Lookup(name)
 	if t == nil || !t.Served() || !t.Taker.Runs() || t.Taker == t.Owner || s.isMe(t.Owner) || t.Owner.Legacy() {
 		return nil
 	}
 	stall := s.reliefPeriod() / 10
-	switch age := time.Since(t.Ready); {
-	case age < stall:
-		time.AfterFunc(stall-age, func() {
-			s.Mu.Lock()
-			defer s.Mu.Unlock()
-			s.notify(s.lookup(name))
-		})
-	case age < s.reliefPeriod():
+	age := time.Since(t.Ready)
+	if age >= stall {
 		return t.Owner
 	}
+	time.AfterFunc(stall-age, func() {
+		s.Mu.Lock()
+		defer s.Mu.Unlock()
+		s.notify(s.lookup(name))
+	})
 	return nil
 }
 

@@ -4,16 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
 	"time"
 
 	"example.com/tenure/holder"
 	"example.com/tenure/internal/fleet/task"
 	"example.com/tenure/internal/tenanterr"
 )
-
-// maxOpening is how many tenants a replica opens concurrently, not counting slow ones.
-const maxOpening = 64
 
 var errSlow = errors.New("the tenant's Open takes longer than OpenTimeout")
 
@@ -29,7 +25,9 @@ type tenancy[T any] struct {
 	cancel context.CancelCauseFunc
 	over   chan struct{} // closed when the tenant is closed and released
 
-	revived bool // it was retired when it opened, and the mark has been removed
+	closing *turn // while it waits in Serving for its turn to close
+	served  bool  // false if Open timed out
+	revived bool  // it was retired when it opened, and the mark has been removed
 
 	// These are set in on-demand fleets only, under the lock.
 	slot     *slot
@@ -42,29 +40,52 @@ type tenancy[T any] struct {
 // openLater opens a tenant of a batch and finishes its attempt, without a goroutine
 // for each tenant that waits.
 func (s *Tenants[T]) openLater(r *record[T], lease *holder.Lease) {
-	a := r.attempt // only the attempt itself changes this field
-	s.openers.Go(func() { s.finish(r, a, s.open(r, lease)) })
+	s.Mu.Lock()
+	defer s.Mu.Unlock()
+	a := r.attempt
+	s.queueOpen(r, bulk, func(t *turn) {
+		s.openers.Go(func() { s.finish(r, a, s.openNow(r, lease, t, nil)) })
+	})
 }
 
-// open opens a tenant whose lease this replica holds. It releases the tenant instead
-// if, when its turn comes, the replica is leaving or the gate is closed.
-func (s *Tenants[T]) open(r *record[T], lease *holder.Lease) error {
-	s.enterPhase(r, Opening)
-	s.opening <- struct{}{}
-	free := sync.OnceFunc(func() { <-s.opening })
+// queueOpen requests a tenant's turn to open. The caller holds the lock.
+func (s *Tenants[T]) queueOpen(r *record[T], c class, start func(*turn)) {
+	s.transition(r, Opening)
+	if !s.opening.request(c, start).running() {
+		task.Signal(s.backlog)
+	}
+}
+
+// open waits for a turn and calls openNow.
+func (s *Tenants[T]) open(r *record[T], lease *holder.Lease, c class, admitted *turn) error {
+	started := make(chan *turn, 1)
+	s.Mu.Lock()
+	s.queueOpen(r, c, func(t *turn) { started <- t })
+	s.Mu.Unlock()
+	return s.openNow(r, lease, <-started, admitted)
+}
+
+// openNow opens a tenant whose lease this replica holds. It releases the tenant instead
+// if the replica is leaving or the gate is closed. It ends both turns, the second of which
+// is a wake's or nil, when Open returns or is abandoned.
+func (s *Tenants[T]) openNow(r *record[T], lease *holder.Lease, t, admitted *turn) error {
+	free := func() { t.free(); admitted.free() }
 	wanted := func() bool { return !s.leaving() && lease.AssertHeld() == nil }
 	if !wanted() {
 		free()
 		return s.release(r, lease)
 	}
-	done, err := s.crashes.BeginOpen(r.name, lease, free)
+	done, err := s.crashes.BeginOpen(r.name, lease, func(wait func()) {
+		free()
+		wait()
+		t = s.opening.await(urgent)
+	})
 	if err != nil || !wanted() {
 		if free(); err == nil {
 			done(false)
 		}
 		return errors.Join(err, s.release(r, lease))
 	}
-	long := time.AfterFunc(s.Work.Patience, free)
 	ctx, cancel := context.WithCancelCause(lease.Context())
 	unlink := context.AfterFunc(s.Work.Life, func() { cancel(ErrClosed) })
 	timeout := time.AfterFunc(s.OpenTimeout, func() { cancel(errSlow) })
@@ -80,7 +101,6 @@ func (s *Tenants[T]) open(r *record[T], lease *holder.Lease) error {
 	unlink() // the tenant may use the context for as long as it has the lease
 	late := !timeout.Stop()
 	p.took = time.Since(began)
-	long.Stop()
 	free()
 	if !returned || late && call.Err == nil {
 		s.Metrics.Opened(p.took, errSlow)
@@ -106,13 +126,14 @@ func (s *Tenants[T]) open(r *record[T], lease *holder.Lease) error {
 func (s *Tenants[T]) serve(r *record[T], p *tenancy[T]) {
 	s.Mu.Lock()
 	defer s.Mu.Unlock()
-	r.tenancy, r.failures = p, 0
+	r.tenancy, r.failures, p.served = p, 0, true
 	s.opens++
 	s.policy.opened(r)
 	s.transition(r, Serving)
 	if s.stopped() {
 		s.close(r, Shutdown)
 	}
+	s.closeBackground(r)
 	s.reconcile(s.Table.Tenant(r.name)) // its keys may have changed meanwhile
 }
 
@@ -133,7 +154,7 @@ func (s *Tenants[T]) abandonOpen(r *record[T], p *tenancy[T], call *task.Call) e
 	<-call.Returned
 	err := call.Err
 	if err == nil {
-		_, err = s.closeAndRelease(r, p)
+		_, err = s.closeAndRelease(r, p, s.closing.await(urgent))
 	} else {
 		s.closed(r, p, nil, nil)
 	}
@@ -152,4 +173,31 @@ func (s *Tenants[T]) release(r *record[T], lease *holder.Lease) error {
 	defer s.Mu.Unlock()
 	s.Table.Tenant(r.name).Ended(lease.Epoch())
 	return nil
+}
+
+// backlogCheck is how often a replica with a backlog checks it.
+const backlogCheck = time.Second
+
+// publishBacklog holds the backlog key while tenants keep waiting for a turn to open.
+// The planner does not rebalance meanwhile.
+func (s *Tenants[T]) publishBacklog() {
+	var signs task.Signs
+	for {
+		select {
+		case <-s.backlog:
+		case <-s.Leaving.Done():
+			return
+		}
+		for waiting := true; waiting; {
+			task.Sleep(s.Leaving, backlogCheck)
+			s.Mu.Lock()
+			waiting = s.opening.waiting()+s.policy.queued() > 0 && !s.leaving()
+			s.Mu.Unlock()
+			var keys []string
+			if waiting {
+				keys = append(keys, s.keys.Backlog(s.Me))
+			}
+			signs.Set(s.Leaving, s.Work, s.Holder, keys)
+		}
+	}
 }

@@ -31,9 +31,9 @@ var lifecycle = [phases]struct {
 	next []Phase
 }{
 	Absent:    {"absent", []Phase{Reserving, Acquiring, Releasing}},
-	Reserving: {"reserving", []Phase{Warming, Acquiring, Absent}},
+	Reserving: {"reserving", []Phase{Warming, Acquiring, Opening, Releasing, Absent}},
 	Warming:   {"warming", []Phase{Acquiring, Absent}},
-	Acquiring: {"acquiring", []Phase{Opening, Erasing, Releasing, Absent}},
+	Acquiring: {"acquiring", []Phase{Reserving, Opening, Erasing, Releasing, Absent}},
 	Opening:   {"opening", []Phase{Serving, Releasing, Stuck}},
 	Erasing:   {"erasing", []Phase{Releasing}},
 	Serving:   {"serving", []Phase{Holding}},
@@ -48,26 +48,25 @@ func (p Phase) String() string { return lifecycle[p].name }
 // A Reason says why a tenant is closed.
 type Reason uint8
 
-// The reasons for a close. Only Move lets the tenant return to Serving.
+// The reasons for a close. A later one overrides an earlier one.
+//
+// Up to Shutdown, the tenant keeps serving until it is its turn to close, and a request
+// cancels Idle meanwhile. From Evicted on, requests are held immediately. Only Move lets
+// a held tenant return to Serving.
 const (
 	NoReason Reason = iota
-	Move            // another replica is ready to take it over
 	Idle
-	Evicted // another tenant needs its slot
+	Move // another replica is ready to take it over
 	Retired
-	Broken // a request returned ErrBroken, Open timed out, or Reopen was called
-	Lost   // its gate has closed
-	Delete
 	Shutdown
+	Evicted // another tenant needs its slot
+	Lost    // its gate has closed
+	Broken  // a request returned ErrBroken, Open timed out, or Reopen was called
+	Delete
 )
 
 func (r Reason) String() string {
-	return [...]string{"", "move", "idle", "evicted", "retired", "broken", "lost", "delete", "shutdown"}[r]
-}
-
-// overrides reports whether r replaces the reason of a close that has begun.
-func (r Reason) overrides(earlier Reason) bool {
-	return earlier <= Move || r == Broken && earlier != Delete
+	return [...]string{"", "idle", "move", "retired", "shutdown", "evicted", "lost", "broken", "delete"}[r]
 }
 
 // A record is everything that this replica knows of a tenant besides the table. It

@@ -27,6 +27,8 @@ type policy[T any] interface {
 	// served and when it has become Absent.
 	opened(r *record[T])
 	left(name string)
+	// queued returns the number of wakes that wait for a turn. The caller holds the lock.
+	queued() int
 }
 
 func newPolicy[T any](s *Tenants[T]) policy[T] {
@@ -48,6 +50,7 @@ func (listed[T]) leaseOptions() holder.Option                         { return h
 func (listed[T]) reserve(context.Context, *record[T], *attempt) error { return nil }
 func (listed[T]) rejected(string) bool                                { return false }
 func (listed[T]) revive(string) bool                                  { return false }
+func (listed[T]) queued() int                                         { return 0 }
 func (listed[T]) left(string)                                         {}
 
 func (p listed[T]) claim(ctx context.Context, r *record[T], _ *attempt) error {
@@ -56,7 +59,7 @@ func (p listed[T]) claim(ctx context.Context, r *record[T], _ *attempt) error {
 	if err != nil {
 		return err
 	}
-	return p.s.open(r, lease)
+	return p.s.open(r, lease, bulk, nil)
 }
 
 func (p listed[T]) opened(r *record[T]) {

@@ -52,7 +52,7 @@ func (s *Tenants[T]) reconcile(t *state.Tenant) {
 		s.close(r, Lost)
 	case p != nil && t.Retired && !p.revived:
 		s.close(r, Retired)
-	case p != nil && t.Taker.Runs() && !s.isMe(t.Taker) && t.Epoch >= p.lease.Epoch():
+	case p != nil && s.taker(t, p) != nil:
 		s.close(r, Move)
 	case p != nil && p.opened.Err() != nil && p.lease.AssertHeld() == nil:
 		s.close(r, Lost) // the lease has resumed, but what Open started has stopped

@@ -33,8 +33,14 @@ func (s *Tenants[T]) admit(ctx context.Context, q *Query, r *record[T]) *Request
 	if !p.requests.enter(ctx, q, &c.request) {
 		return nil
 	}
+	if r.reason == Idle && r.phase == Serving {
+		r.reason = NoReason // its turn to close does nothing now
+	}
 	if p.slot != nil {
-		p.slot.touch(c.began)
+		if c.background = IsBackground(ctx); !c.background {
+			p.slot.promote()
+			p.slot.touch(c.began)
+		}
 	}
 	return c
 }
@@ -64,6 +70,11 @@ func (c *Request[T]) Run(work func(ctx context.Context, t T) error) error {
 func (c *Request[T]) leave() {
 	c.ctx.end()
 	c.tenancy.requests.leave(&c.request)
+	if s := c.tenants; c.background {
+		s.Mu.Lock()
+		defer s.Mu.Unlock()
+		s.closeBackground(s.lookup(c.ctx.tenant))
+	}
 }
 
 // settle runs when a request's work has returned, before the second check of the gate

@@ -7,41 +7,51 @@ import (
 
 // slots limits the tenants of an on-demand replica, and orders them by last use.
 type slots struct {
-	limit int
-	taken map[string]*slot
-	byUse list.List // of taken slots, least recently used first
-	queue list.List // of requested slots, oldest first
+	limit      int
+	taken      map[string]*slot
+	background int       // taken slots that only background work has used
+	byUse      list.List // of taken slots, least recently used first
+	queue      list.List // of requested slots, oldest first
+	lastQueue  list.List // the same for background work
 }
 
 // A slot is one tenant's share of the limit.
 type slot struct {
-	of      *slots
-	tenant  string
-	granted chan struct{} // closed when it is taken
-	touched time.Time
-	element *list.Element // in byUse once it is taken, and in queue before
+	of         *slots
+	tenant     string
+	background bool
+	granted    chan struct{} // closed when it is taken
+	touched    time.Time
+	element    *list.Element // in byUse once it is taken, and in a queue before
 }
 
-// request queues for a slot. Slots are granted in order.
-func (s *slots) request(tenant string) *slot {
-	if taken := s.taken[tenant]; taken != nil {
-		return taken
+// request queues for a slot. Slots are granted in order, and to background work last.
+func (s *slots) request(tenant string, background bool) *slot {
+	r, queue := &slot{of: s, tenant: tenant, background: background, granted: make(chan struct{})}, &s.queue
+	if background {
+		queue = &s.lastQueue
 	}
-	r := &slot{of: s, tenant: tenant, granted: make(chan struct{})}
-	r.element = s.queue.PushBack(r)
+	r.element = queue.PushBack(r)
 	s.grant()
 	return r
 }
 
 // withdraw cancels a request, unless it was granted.
-func (s *slots) withdraw(r *slot) { s.queue.Remove(r.element) }
+func (s *slots) withdraw(r *slot) {
+	s.queue.Remove(r.element) // does nothing to an element of another list
+	s.lastQueue.Remove(r.element)
+}
 
 func (s *slots) grant() {
-	for s.available() && s.queue.Len() > 0 {
-		r := s.queue.Remove(s.queue.Front()).(*slot)
-		r.element, r.touched = s.byUse.PushBack(r), time.Now()
-		s.taken[r.tenant] = r
-		close(r.granted)
+	for _, queue := range []*list.List{&s.queue, &s.lastQueue} {
+		for s.available() && queue.Len() > 0 {
+			r := queue.Remove(queue.Front()).(*slot)
+			r.element, r.touched = s.byUse.PushBack(r), time.Now()
+			if s.taken[r.tenant] = r; r.background {
+				s.background++
+			}
+			close(r.granted)
+		}
 	}
 }
 
@@ -50,9 +60,18 @@ func (s *slots) available() bool { return len(s.taken) < s.limit }
 // free passes the tenant's slot, if it has one, to the next request.
 func (s *slots) free(tenant string) {
 	if r := s.taken[tenant]; r != nil {
+		r.promote()
 		delete(s.taken, tenant)
 		s.byUse.Remove(r.element)
 		s.grant()
+	}
+}
+
+// promote ends a taken slot's background status.
+func (r *slot) promote() {
+	if r.background {
+		r.background = false
+		r.of.background--
 	}
 }
 

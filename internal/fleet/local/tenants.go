@@ -7,6 +7,7 @@
 package local
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync"
@@ -53,6 +54,8 @@ type Config[T any] struct {
 	Logger  hclog.Logger
 
 	OpenTimeout, MoveTime time.Duration
+	MaxOpening            int
+	MaxClosing            int // 0 for a limit that adapts
 
 	// At most one of these is set. With neither, a request opens a tenant permanently.
 	Demand *Demand
@@ -73,22 +76,24 @@ type Tenants[T any] struct {
 	log      *task.SummaryLog
 	openers  *task.Pool // for tenants that arrive in bulk
 	closers  *task.Pool
-	opening  chan struct{} // one token per running call of Open
 	arriving atomic.Int32  // tenants that were handed over and are not open yet
 	orphans  chan struct{} // holds a token if there may be orphans to take
+	backlog  chan struct{} // holds a token if a tenant had to wait for its turn to open
 
 	// The lock guards the rest.
-	records   map[string]*record[T]
-	none      record[T]               // what lookup returns for a tenant without a record
-	inPhase   [phases]int             // entries minus exits, by phase
-	watched   map[*record[T]]struct{} // the records that have a change channel
-	anyChange chan struct{}
-	granted   []tenure.Tenure // acquired in this replica's name, and not adopted yet
-	barred    int             // records with bars
-	opens     int             // successful calls of Open so far
-	refusals  uint64          // requests that got ErrFull
-	started   bool
-	leftAt    time.Time // when the replica began to leave
+	opening, closing limiter    // for Open and Close
+	unclean          closeError // failed calls of Close; nil until the replica drains or stops
+	records          map[string]*record[T]
+	none             record[T]               // what lookup returns for a tenant without a record
+	inPhase          [phases]int             // entries minus exits, by phase
+	watched          map[*record[T]]struct{} // the records that have a change channel
+	anyChange        chan struct{}
+	granted          []tenure.Tenure // acquired in this replica's name, and not adopted yet
+	barred           int             // records with bars
+	opens            int             // successful calls of Open so far
+	refusals         uint64          // requests that got ErrFull
+	started          bool
+	leftAt           time.Time // when the replica began to leave
 }
 
 // New returns a replica's tenants. It takes none before Start.
@@ -97,9 +102,11 @@ func New[T any](cfg Config[T]) *Tenants[T] {
 		Config: cfg, keys: cfg.Table.Keys,
 		crashes: crash.New(crash.Config{Store: cfg.Store, Table: cfg.Table, Mu: cfg.Mu, Work: cfg.Work, Me: cfg.Me, Leaving: cfg.Leaving}),
 		log:     &task.SummaryLog{Group: cfg.Work, Logger: cfg.Logger},
-		openers: &task.Pool{Group: cfg.Work, Size: 4 * maxOpening, Stall: cfg.Work.Patience, Shared: cfg.Mu},
-		closers: &task.Pool{Group: cfg.Work, Size: maxClosing, Stall: cfg.Work.Patience / 50, Shared: cfg.Mu},
-		opening: make(chan struct{}, maxOpening), orphans: make(chan struct{}, 1),
+		openers: &task.Pool{Group: cfg.Work, Size: 4 * cfg.MaxOpening, Stall: cfg.Work.Patience, Shared: cfg.Mu},
+		closers: &task.Pool{Group: cfg.Work, Size: max(maxClosing, cfg.MaxClosing), Stall: cfg.Work.Patience / 50, Shared: cfg.Mu},
+		opening: limiter{mu: cfg.Mu, base: cfg.MaxOpening, stall: 3 * cfg.Work.Patience},
+		closing: limiter{mu: cfg.Mu, base: cmp.Or(cfg.MaxClosing, minClosing), max: cmp.Or(cfg.MaxClosing, maxClosing), fast: cfg.Work.Patience / 5, stall: 2 * cfg.Work.Patience},
+		backlog: make(chan struct{}, 1), orphans: make(chan struct{}, 1),
 		records: make(map[string]*record[T]), watched: make(map[*record[T]]struct{}),
 	}
 	s.policy = newPolicy(s)
@@ -110,6 +117,7 @@ func New[T any](cfg Config[T]) *Tenants[T] {
 func (s *Tenants[T]) Start() {
 	s.Work.Go(s.takeOrphans)
 	s.Work.Go(s.checkLeases)
+	s.Work.Go(s.publishBacklog)
 	s.policy.start()
 	s.Mu.Lock()
 	defer s.Mu.Unlock()

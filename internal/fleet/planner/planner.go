@@ -253,7 +253,7 @@ func (p *Planner) plan(ctx context.Context) time.Duration {
 	if len(p.backlog) > 0 {
 		p.expires = now.Add(max(planEvery, plansApartMoving*took))
 	}
-	p.evening = counts[placement.Balance] > 0
+	p.evening = counts[placement.Balance] > 0 || p.evening && s.busy
 	for why, count := range counts {
 		if !slices.Contains(p.logged, why) {
 			p.Logger.Info("tenants are to move", "number", count, "why", why)

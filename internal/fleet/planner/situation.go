@@ -16,6 +16,7 @@ type situation struct {
 
 	waits bool     // free tenants wait for the membership to settle
 	calm  bool     // no rollout is under way
+	busy  bool     // a replica has a backlog of tenants to open
 	unhad []string // listed tenants that never had an owner
 	sick  []string // replicas that cannot open what others can
 }
@@ -119,7 +120,8 @@ func (p *Planner) situation(now time.Time) (s situation) {
 	// Replicas with different caps cannot be evened out: each move would evict a tenant.
 	capped := slices.ContainsFunc(peers, func(r *state.Peer) bool { return len(r.Tenants) >= r.MaxOpen }) &&
 		slices.ContainsFunc(peers, func(r *state.Peer) bool { return r.MaxOpen != peers[0].MaxOpen })
-	if weighed && !capped && (s.calm || now.Sub(p.calm) >= longestUnrest) {
+	s.busy = slices.ContainsFunc(peers, func(r *state.Peer) bool { return r.Backlog })
+	if weighed && !capped && !s.busy && (s.calm || now.Sub(p.calm) >= longestUnrest) {
 		if s.Balance = placement.BalanceBig; p.evening {
 			s.Balance = placement.BalanceAll
 		}

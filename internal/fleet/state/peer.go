@@ -23,6 +23,7 @@ type Peer struct {
 	Hash                uint64 // of Owner, for placement
 	MaxOpen             int    // 0 unless it runs in on-demand mode
 	Full                bool   // it has MaxOpen tenants and can close none
+	Backlog             bool   // its tenants wait for their turn to open
 	evictions, refusals uint64
 	Attrs               url.Values                  // the parameters of its member key
 	keys                map[string]tenure.EventKind // those that say it runs, and what was last heard of each; empty if it runs no more

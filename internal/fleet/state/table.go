@@ -149,7 +149,7 @@ func (t *Table) Put(r tenure.Record, now time.Time) *Tenant {
 	key := keys.Split(r.Key)
 	kind, rest := key.Kind, key.Rest
 	switch kind {
-	case keys.Cordon, keys.Retired, keys.Bar, keys.Full:
+	case keys.Cordon, keys.Retired, keys.Bar, keys.Full, keys.Backlog:
 		t.Revision++
 	}
 	switch kind {
@@ -167,6 +167,8 @@ func (t *Table) Put(r tenure.Record, now time.Time) *Tenant {
 		t.SetOnDemand()
 	case keys.Full:
 		t.Peer(r.Owner).Full = r.Held
+	case keys.Backlog:
+		t.Peer(r.Owner).Backlog = r.Held
 	case keys.Weight, keys.Mean:
 		t.weights.put(kind, rest, r, now)
 	case keys.Opening:

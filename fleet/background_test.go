@@ -1,0 +1,100 @@
+package fleet_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"example.com/tenure/fleet"
+)
+
+func TestBackgroundJobEvictsNoActiveTenant(t *testing.T) {
+	for _, workers := range []int{1, 50} {
+		var mu sync.Mutex
+		opens := make(map[string]int)
+		inWorld(t, 1, 200, onDemand(fleet.Demand{MaxOpen: 20}, beforeOpen(func(_, tenant string) error {
+			time.Sleep(100 * time.Millisecond)
+			mu.Lock()
+			defer mu.Unlock()
+			opens[tenant]++
+			return nil
+		})), func(w *world, all []*replica) {
+			r := all[0]
+			for i := range 10 {
+				r.expect(fmt.Sprint("active-", i), 200)
+			}
+			time.Sleep(10 * time.Second)
+			var job sync.WaitGroup
+			for names := range slices.Chunk(w.names, len(w.names)/workers) {
+				job.Go(func() {
+					for _, name := range names {
+						if err := r.Do(fleet.Background(w.Context()), name, func(context.Context, *book) error { time.Sleep(50 * time.Millisecond); return nil }); err != nil {
+							t.Error(err)
+						}
+					}
+				})
+			}
+			time.Sleep(520 * time.Millisecond)
+			r.expect("active-10", 200) // it finds every slot taken
+			job.Wait()
+			time.Sleep(time.Second)
+			if w.total() != 11 {
+				t.Errorf("%d tenants are open after the job", w.total())
+			}
+			for i := range 11 {
+				name := fmt.Sprint("active-", i)
+				if r.expect(name, 200); opens[name] != 1 {
+					t.Errorf("%s was opened %d times", name, opens[name])
+				}
+			}
+		})
+	}
+}
+
+func TestBackgroundWorkOnAFullReplica(t *testing.T) {
+	inWorld(t, 1, 0, onDemand(fleet.Demand{MaxOpen: 1}), func(w *world, all []*replica) {
+		r, ctx := all[0], fleet.Background(w.Context())
+		r.expect("active", 200)
+		if err := r.Do(ctx, "other", noWork); !errors.Is(err, fleet.ErrFull) || r.Status().Replicas[0].Full {
+			t.Errorf("got %v, status %+v", err, r.Status())
+		}
+		time.Sleep(time.Minute)
+		w.must(r.Do(ctx, "active", noWork)) // this does not make it active again
+		w.must(r.Do(ctx, "other", noWork))
+	})
+}
+
+func TestBackgroundWakesGoLast(t *testing.T) {
+	var order []string
+	inWorld(t, 1, 0, onDemand(fleet.Demand{}, func(c *fleet.Config[*book]) { c.MaxOpening = 1 }, beforeOpen(func(_, tenant string) error {
+		order = append(order, tenant)
+		time.Sleep(500 * time.Millisecond)
+		return nil
+	})), func(w *world, all []*replica) {
+		var calls sync.WaitGroup
+		for _, c := range []struct {
+			tenant     string
+			background bool
+		}{{"first", false}, {"job", true}, {"shared", true}, {"older", false}, {"shared", false}} {
+			ctx := w.Context()
+			if c.background {
+				ctx = fleet.Background(ctx)
+			}
+			calls.Go(func() {
+				if err := all[0].Do(ctx, c.tenant, noWork); err != nil {
+					t.Error(err)
+				}
+			})
+			time.Sleep(time.Millisecond)
+		}
+		calls.Wait()
+		time.Sleep(time.Second)
+		if !slices.Equal(order, []string{"first", "shared", "older", "job"}) || w.total() != 3 {
+			t.Errorf("opened %v; %d are still open", order, w.total())
+		}
+	})
+}
