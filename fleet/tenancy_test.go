@@ -378,8 +378,8 @@ func servicePanics(t *testing.T) {
 			}
 		}
 	}, func(w *world, all []*replica) {
-		if err := all[0].drain(); err != nil {
-			t.Error(err)
+		if err := all[0].drain(); err == nil || !strings.Contains(err.Error(), "Close panicked: poison") {
+			t.Errorf("the drain returned %v", err)
 		}
 		time.Sleep(time.Second)
 		if s := all[1].Status(); w.total() != 29 || len(s.Unserved) != 1 || s.Unserved[0].Tenant != "tenant-0001" {
