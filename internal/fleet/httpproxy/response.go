@@ -227,7 +227,19 @@ func (a *Response) release() {
 }
 
 // FlushError sends what there is.
-func (a *Response) FlushError() error { return a.send(http.NewResponseController(a.inner).Flush) }
+func (a *Response) FlushError() error {
+	if a.Header()["Content-Length"] == nil {
+		a.markStream()
+	}
+	return a.send(http.NewResponseController(a.inner).Flush)
+}
+
+// markStream reports to the gate that the response has no known end.
+func (a *Response) markStream() {
+	if gate, ok := a.lease.(interface{ MarkStream() }); ok {
+		gate.MarkStream()
+	}
+}
 
 // Flush is FlushError for who doesn't look at errors.
 func (a *Response) Flush() { _ = a.FlushError() }
@@ -246,6 +258,7 @@ func (a *Response) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 		conn = &receiptConn{Conn: conn, pending: headerReceipt + ": " + x.proxy.receipt().String() + "\r\n"}
 		data.Writer.Reset(conn)
 	}
+	a.markStream()
 	a.streams, a.hijacked = true, true
 	return conn, data, nil
 }
