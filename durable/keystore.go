@@ -7,10 +7,7 @@ import (
 	"time"
 )
 
-const (
-	swapAttempts = 6
-	deleteBatch  = 1000
-)
+const deleteBatch = 1000
 
 // errSuperseded means that another writer replaced the head that a swap was based on.
 var errSuperseded = fmt.Errorf("%w: the key was opened or erased concurrently; acquire a new lease", ErrSealed)
@@ -43,7 +40,7 @@ func (k keyStore) readHead(ctx context.Context) (head, string, error) {
 // are durable either, so they are swapped again.
 func (k keyStore) swapHead(ctx context.Context, old string, h head) (string, error) {
 	sent := make(map[string]bool)
-	for attempt := 1; ; attempt++ {
+	for attempt, start := 0, time.Now(); ; attempt++ {
 		data := encodeHead(k.id, h)
 		sent[string(data)] = true
 		version, swapErr := k.backend.Swap(ctx, k.id, old, data)
@@ -56,11 +53,8 @@ func (k keyStore) swapHead(ctx context.Context, old string, h head) (string, err
 			}
 			old = version
 		}
-		if attempt == swapAttempts {
-			return "", fmt.Errorf("write the head: %w", swapErr)
-		}
-		if err := sleep(ctx, 5*time.Millisecond<<attempt); err != nil {
-			return "", fmt.Errorf("write the head: %w (last attempt: %w)", err, swapErr)
+		if err := backOff(ctx, attempt, start, swapErr); err != nil {
+			return "", fmt.Errorf("write the head: %w", err)
 		}
 	}
 }

@@ -178,6 +178,10 @@ func TestCancelledAppendIsStillApplied(t *testing.T) {
 }
 
 func TestOnlyAFailedWriteBreaksTheLog(t *testing.T) {
+	synctest.Test(t, testOnlyAFailedWriteBreaksTheLog)
+}
+
+func testOnlyAFailedWriteBreaksTheLog(t *testing.T) {
 	var outage error
 	log, _ := open(t, scenario.Intercepted{Backend: memory(), Around: func(_ string, call func() error) error {
 		return errors.Join(call(), outage)

@@ -1,7 +1,9 @@
 package durabletest
 
 import (
+	"context"
 	"errors"
+	"fmt"
 	"sync/atomic"
 	"testing"
 
@@ -9,7 +11,10 @@ import (
 	"example.com/tenure/durable/internal/scenario"
 )
 
-var errInjected = errors.New("injected fault")
+var (
+	errTransient = errors.New("injected fault")
+	errFinal     = fmt.Errorf("injected fault: %w", context.Canceled) // not retried
+)
 
 type fault string
 
@@ -61,7 +66,7 @@ func (r race) run(t *testing.T, b durable.Backend, f fault, step int32) bool {
 	err := history.Run(scenario.Intercepted{Backend: b, Around: func(_ string, call func() error) error {
 		switch n := calls.Add(1); {
 		case f == kill && n >= step:
-			return errInjected
+			return errFinal
 		case n != step:
 		case f == pause:
 			rival()
@@ -69,10 +74,10 @@ func (r race) run(t *testing.T, b durable.Backend, f fault, step int32) bool {
 			_ = call()
 		case f == lostResponse:
 			_ = call()
-			return errInjected
+			return errTransient
 		case f == lateArrival:
 			late = call
-			return errInjected
+			return errFinal
 		}
 		return call()
 	}}, 2, r.victim)

@@ -1,0 +1,204 @@
+package durable
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"iter"
+	"math/rand/v2"
+	"strings"
+	"syscall"
+	"time"
+
+	"example.com/tenure"
+)
+
+const (
+	// retryWindow is how long a failing call is repeated. It covers a database restart.
+	retryWindow = 10 * time.Second
+	maxPause    = 250 * time.Millisecond
+
+	// The first attempt of a small call has a short deadline, so that a hung connection
+	// is replaced early. All others have the long one, so that a slow backend still works.
+	shortTimeout = 3 * time.Second
+	longTimeout  = 30 * time.Second
+	smallBytes   = 64 << 10
+)
+
+// A retryingBackend gives every call a deadline, repeats the idempotent ones after a
+// transient error, and measures them. Swap is not idempotent; keyStore.swapHead repeats it.
+type retryingBackend struct {
+	inner Backend
+	stats stats
+}
+
+func withRetries(inner Backend) *retryingBackend { return &retryingBackend{inner: inner} }
+
+// isResult reports whether a backend has responded, even if negatively.
+func isResult(err error) bool {
+	return err == nil || errors.Is(err, ErrAbsent) || errors.Is(err, ErrConflict)
+}
+
+// isFinal reports whether a repeated call would fail in the same way.
+func isFinal(err error) bool {
+	for _, final := range []error{
+		context.Canceled, tenure.ErrInvalid, ErrDamaged, ErrUnknownFormat, errors.ErrUnsupported,
+		fs.ErrPermission, syscall.ENOSPC, syscall.EROFS, syscall.ENOTDIR,
+	} {
+		if errors.Is(err, final) {
+			return true
+		}
+	}
+	return false
+}
+
+// backOff waits after the nth attempt, counted from 0, has failed with cause. It returns
+// nil if another attempt should follow, and otherwise the error to report.
+func backOff(ctx context.Context, n int, since time.Time, cause error) error {
+	if isFinal(cause) || time.Since(since) >= retryWindow {
+		return cause
+	}
+	pause := min(4*time.Millisecond<<min(n, 8), maxPause)
+	err := sleep(ctx, pause/2+rand.N(pause/2))
+	if err != nil && !errors.Is(cause, err) {
+		return fmt.Errorf("%w (last attempt: %w)", err, cause)
+	} else if err != nil {
+		return cause
+	}
+	return nil
+}
+
+// attempt makes one call with a deadline.
+func (b *retryingBackend) attempt(ctx context.Context, op operation, timeout time.Duration, call func(context.Context) error) error {
+	start := time.Now()
+	limited, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	err := call(limited)
+	if !isResult(err) && limited.Err() != nil && ctx.Err() == nil {
+		err = timeoutError(timeout, err)
+	}
+	b.stats.operations[op].observe(ctx, start, err)
+	return err
+}
+
+// timeoutError does not wrap the backend's error, which may match context.Canceled.
+func timeoutError(timeout time.Duration, cause error) error {
+	return fmt.Errorf("no response within %v: %w (%v)", timeout, context.DeadlineExceeded, cause)
+}
+
+// retry counts the window from the start of an outage, so that the calls during a long
+// one fail after one attempt instead of piling up.
+func (b *retryingBackend) retry(ctx context.Context, op operation, timeout time.Duration, call func(context.Context) error) error {
+	start := time.Now()
+	for n := 0; ; n, timeout = n+1, longTimeout {
+		err := b.attempt(ctx, op, timeout, call)
+		if isResult(err) {
+			return err
+		}
+		if err := backOff(ctx, n, b.stats.operations[op].failingSince(start), err); err != nil {
+			return err
+		}
+	}
+}
+
+func firstTimeout(small bool) time.Duration {
+	if small {
+		return shortTimeout
+	}
+	return longTimeout
+}
+
+func (b *retryingBackend) Head(ctx context.Context, id string) (data []byte, version string, err error) {
+	err = b.retry(ctx, opHead, shortTimeout, func(ctx context.Context) (err error) {
+		data, version, err = b.inner.Head(ctx, id)
+		return err
+	})
+	return data, version, err
+}
+
+func (b *retryingBackend) Swap(ctx context.Context, id, old string, data []byte) (version string, err error) {
+	err = b.attempt(ctx, opSwap, retryWindow-shortTimeout, func(ctx context.Context) (err error) {
+		version, err = b.inner.Swap(ctx, id, old, data)
+		return err
+	})
+	return version, err
+}
+
+func (b *retryingBackend) Put(ctx context.Context, id, name string, data []byte) error {
+	return b.retry(ctx, opPut, firstTimeout(len(data) <= smallBytes), func(ctx context.Context) error {
+		return b.inner.Put(ctx, id, name, data)
+	})
+}
+
+func (b *retryingBackend) Get(ctx context.Context, id, name string) (data []byte, err error) {
+	err = b.retry(ctx, opGet, firstTimeout(!strings.HasPrefix(name, "snap-")), func(ctx context.Context) (err error) {
+		data, err = b.inner.Get(ctx, id, name)
+		return err
+	})
+	return data, err
+}
+
+func (b *retryingBackend) Delete(ctx context.Context, id string, names []string) error {
+	return b.retry(ctx, opDelete, longTimeout, func(ctx context.Context) error { return b.inner.Delete(ctx, id, names) })
+}
+
+func (b *retryingBackend) List(ctx context.Context, id string) iter.Seq2[string, error] {
+	return b.list(ctx, func(ctx context.Context) iter.Seq2[string, error] { return b.inner.List(ctx, id) })
+}
+
+func (b *retryingBackend) IDs(ctx context.Context) iter.Seq2[string, error] {
+	return b.list(ctx, b.inner.IDs)
+}
+
+// list repeats a listing only until its first name, so that no name is yielded twice.
+func (b *retryingBackend) list(ctx context.Context, names func(context.Context) iter.Seq2[string, error]) iter.Seq2[string, error] {
+	return func(yield func(string, error) bool) {
+		start, op := time.Now(), &b.stats.operations[opList]
+		for n := 0; ; n++ {
+			attemptStart, yielded := time.Now(), false
+			err := listWithin(ctx, firstTimeout(n == 0), names, func(name string) bool {
+				if !yielded {
+					yielded = true
+					op.observe(ctx, attemptStart, nil)
+				}
+				return yield(name, nil)
+			})
+			if !yielded {
+				op.observe(ctx, attemptStart, err)
+			} else if err != nil {
+				op.fail(ctx, err)
+			}
+			if err == nil {
+				return
+			}
+			if !yielded {
+				err = backOff(ctx, n, op.failingSince(start), err)
+			}
+			if err != nil {
+				yield("", err)
+				return
+			}
+		}
+	}
+}
+
+// listWithin limits the wait for each name, and not the time that the consumer takes.
+func listWithin(ctx context.Context, timeout time.Duration, names func(context.Context) iter.Seq2[string, error], yield func(string) bool) error {
+	limited, cancel := context.WithCancel(ctx)
+	defer cancel()
+	deadline := time.AfterFunc(timeout, cancel)
+	defer deadline.Stop()
+	for name, err := range names(limited) {
+		deadline.Stop()
+		if err != nil && limited.Err() != nil && ctx.Err() == nil {
+			return timeoutError(timeout, err)
+		}
+		if err != nil || !yield(name) {
+			return err
+		}
+		timeout = longTimeout
+		deadline.Reset(timeout)
+	}
+	return nil
+}
