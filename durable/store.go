@@ -16,10 +16,10 @@ import (
 // A key is any text that passes [tenure.ValidateKey]. It need not equal the lease's
 // key, but it must always be used with leases on the same key of the same cluster.
 // Give each fleet its own directory, schema or prefix.
-type Store struct{ backend Backend }
+type Store struct{ backend *retryingBackend }
 
 // New returns a store on the backend. It does no I/O; see [Probe].
-func New(backend Backend) *Store { return &Store{backend} }
+func New(backend Backend) *Store { return &Store{withRetries(backend)} }
 
 // forKey validates the arguments of an operation that needs a lease.
 func (s *Store) forKey(key string, lease *holder.Lease) (keyStore, error) {
