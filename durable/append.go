@@ -3,24 +3,23 @@ package durable
 import (
 	"bytes"
 	"cmp"
+	"container/list"
 	"context"
 	"errors"
 	"fmt"
-	"time"
+	"slices"
 
 	"example.com/tenure"
 )
 
-// writeTimeout limits the write of one segment or snapshot part, so that a hung
-// connection cannot block a key for as long as its lease is renewed.
-const writeTimeout = 30 * time.Second
-
-// A batch is the appends that share one segment.
-type batch struct {
-	segment
-	size int
-	done chan struct{} // closed once firstSeq and err are set
-	err  error
+// A pendingAppend is one call of Append. While it is queued, its caller is waiting and
+// record is the caller's slice. A Log thus holds copies of one batch at most.
+type pendingAppend struct {
+	record []byte
+	queued *list.Element // nil once it is in a batch; guarded by Log.mu
+	done   chan struct{} // closed once seq and err are set
+	seq    uint64
+	err    error
 }
 
 // Append stores a record, passes it to [Options.Apply] and returns its sequence
@@ -29,9 +28,9 @@ type batch struct {
 // Apply takes.
 //
 // After [tenure.ErrInvalid] or [ErrCheckpointRequired] nothing was written. After any
-// other error the record may or may not be stored. Cancelling ctx stops the wait but
-// not the write, and leaves the Log usable. A failed write breaks the Log: see
-// [ErrBroken].
+// other error the record may or may not be stored. Cancelling ctx drops the record
+// unless its write has begun, and leaves the Log usable. A write that still fails after
+// 10 s of retries breaks the Log: see [ErrBroken].
 func (l *Log) Append(ctx context.Context, record []byte) (seq uint64, err error) {
 	seq, err = l.append(ctx, record)
 	return seq, opError("append to", l.key, err)
@@ -44,65 +43,96 @@ func (l *Log) append(ctx context.Context, record []byte) (uint64, error) {
 	if err := cmp.Or(ctx.Err(), l.lease.AssertHeld()); err != nil {
 		return 0, err
 	}
-	b, index, err := l.enqueue(bytes.Clone(record))
-	if err != nil {
+	p := &pendingAppend{record: record, done: make(chan struct{})}
+	if err := l.enqueue(p); err != nil {
 		return 0, err
 	}
 	select {
-	case <-b.done:
+	case <-p.done:
 	case <-ctx.Done():
+		l.withdraw(p)
 		return 0, ctx.Err()
 	}
 	// The seal does not reveal a Forget during the write; the gate does.
-	if err := cmp.Or(b.err, l.lease.AssertHeld()); err != nil {
+	if err := cmp.Or(p.err, l.lease.AssertHeld()); err != nil {
 		return 0, err
 	}
-	return b.firstSeq + uint64(index), nil
+	return p.seq, nil
 }
 
-// enqueue returns the record's batch and its index there.
-func (l *Log) enqueue(record []byte) (*batch, int, error) {
+func (l *Log) enqueue(p *pendingAppend) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if err := l.usableLocked(); err != nil {
-		return nil, 0, err
+		return err
 	}
-	if len(l.head.runs) >= maxRuns {
-		return nil, 0, fmt.Errorf("%w after %d tenures; call Checkpoint or set Options.Snapshot", ErrCheckpointRequired, maxRuns)
+	if runs := len(l.head.runs); runs >= maxRuns && l.options.Snapshot == nil || runs >= maxFailingRuns {
+		return fmt.Errorf("%w after %d tenures; call Checkpoint or set a working Options.Snapshot", ErrCheckpointRequired, runs)
 	}
-	if len(l.queue) == 0 || l.queue[len(l.queue)-1].size+len(record) > MaxRecordBytes {
-		l.queue = append(l.queue, &batch{done: make(chan struct{})})
-	}
-	b := l.queue[len(l.queue)-1]
-	b.records = append(b.records, record)
-	b.size += lengthBytes + len(record)
+	p.queued = l.queue.PushBack(p)
+	l.stats.queued.Add(1)
 	if !l.flushing {
 		l.flushing = true
-		l.background.Go(l.flush)
+		l.flushes.Go(l.flush)
 	}
-	return b, len(b.records) - 1, nil
+	return nil
 }
 
-// flush commits the queued batches one at a time, so the log never has a gap.
+func (l *Log) withdraw(p *pendingAppend) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.overloaded = true
+	if p.queued != nil {
+		l.unqueueLocked(p)
+	}
+}
+
+func (l *Log) unqueueLocked(p *pendingAppend) {
+	l.queue.Remove(p.queued)
+	p.queued = nil
+	l.stats.queued.Add(-1)
+}
+
+// flush commits one batch at a time, so the log never has a gap.
 func (l *Log) flush() {
-	for b, end := l.dequeue(); b != nil; b, end = l.dequeue() {
-		b.firstSeq = end.seq + 1
-		b.err = l.commit(end.segment, b.segment)
-		close(b.done)
+	for batch, end := l.nextBatch(); len(batch) > 0; batch, end = l.nextBatch() {
+		s := segment{firstSeq: end.seq + 1, records: make([][]byte, len(batch))}
+		for i, p := range batch {
+			s.records[i] = p.record
+		}
+		err := l.commit(end.segment, s)
+		for i, p := range batch {
+			p.seq, p.err = s.firstSeq+uint64(i), err
+			close(p.done)
+		}
 		l.checkpointIfDue()
 	}
 }
 
-func (l *Log) dequeue() (*batch, position) {
+// nextBatch takes the oldest appends that fit into a segment. If callers are giving up,
+// it takes the newest, because the oldest would time out during their write.
+func (l *Log) nextBatch() (batch []*pendingAppend, end position) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if len(l.queue) == 0 {
-		l.flushing = false
-		return nil, l.end
+	next := l.queue.Front
+	if l.overloaded {
+		next = l.queue.Back
 	}
-	b := l.queue[0]
-	l.queue[0], l.queue = nil, l.queue[1:]
-	return b, l.end
+	for size := 0; l.queue.Len() > 0; {
+		p := next().Value.(*pendingAppend)
+		if size+len(p.record) > MaxRecordBytes {
+			break
+		}
+		size += lengthBytes + len(p.record)
+		l.unqueueLocked(p)
+		p.record = bytes.Clone(p.record)
+		batch = append(batch, p)
+	}
+	if l.overloaded {
+		slices.Reverse(batch)
+	}
+	l.flushing, l.overloaded = len(batch) > 0, false
+	return batch, l.end
 }
 
 func (l *Log) commit(number uint64, s segment) error {
@@ -114,6 +144,7 @@ func (l *Log) commit(number uint64, s segment) error {
 	}
 	l.mu.Lock()
 	l.end = position{number + 1, s.lastSeq()}
+	l.reportBacklogLocked()
 	l.mu.Unlock()
 
 	l.stateMu.Lock()
@@ -128,8 +159,7 @@ func (l *Log) commit(number uint64, s segment) error {
 // writeSegment writes first and checks the seal second. A successor seals first and
 // reads second, so it sees every segment that passed the check.
 func (l *Log) writeSegment(number uint64, s segment) error {
-	ctx, cancel := context.WithTimeout(l.lease.Context(), writeTimeout)
-	defer cancel()
+	ctx := l.lease.Context()
 	if err := l.store.put(ctx, object{epoch: l.lease.Epoch(), number: number}, encodeSegment(s)); err != nil {
 		return err
 	}

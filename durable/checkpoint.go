@@ -4,42 +4,68 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
+	"time"
 
 	"example.com/tenure"
 )
 
-// An automatic checkpoint is due after checkpointSegments segments, plus
-// segmentsPerPart for each part of the last snapshot. A large state is thus
-// rewritten less often.
-const (
-	checkpointSegments = 256
-	segmentsPerPart    = 16
-)
+// cleanupTimeout limits the removal of a failed checkpoint, which outlives its context.
+const cleanupTimeout = 5 * time.Second
+
+var errNilSnapshot = &tenure.InvalidError{Field: "snapshot", Value: "nil", Bound: "a reader"}
 
 // Checkpoint replaces the records up to and including seq with a snapshot, which must
 // hold the state after exactly those records. [Log.Read] provides a matching state and
 // seq. The snapshot is streamed, and appends continue meanwhile. If a later checkpoint
 // already exists, Checkpoint does nothing.
 //
-// No failure loses a record. The Log remains usable unless the error matches
-// [ErrBroken]. [Options.Snapshot] makes checkpoints automatic.
+// A failure loses no record, and the parts that were uploaded are deleted. The Log
+// remains usable unless the error matches [ErrBroken]. [Options.Snapshot] makes
+// checkpoints automatic.
 func (l *Log) Checkpoint(ctx context.Context, seq uint64, snapshot io.Reader) error {
-	select {
-	case l.checkpointSlot <- struct{}{}:
-		defer func() { <-l.checkpointSlot }()
-	case <-ctx.Done():
-		return opError("checkpoint", l.key, ctx.Err())
+	if err := l.takeCheckpointSlot(ctx); err != nil {
+		return opError("checkpoint", l.key, err)
 	}
+	defer func() { <-l.checkpointSlot }()
 	err := cmp.Or(l.usable(), l.lease.AssertHeld())
 	if err == nil {
 		err = l.checkpoint(ctx, seq, snapshot)
+		l.stats.countCheckpoint(l.key, err)
 	}
 	return opError("checkpoint", l.key, err)
 }
 
+func (l *Log) takeCheckpointSlot(ctx context.Context) error {
+	select {
+	case l.checkpointSlot <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// checkpoint requires the checkpoint slot.
 func (l *Log) checkpoint(ctx context.Context, seq uint64, state io.Reader) error {
+	err := l.settle(ctx) // so at most one failed upload takes up space
+	if err == nil {
+		if err = l.writeCheckpoint(ctx, seq, state); err != nil {
+			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
+			defer cancel()
+			if settleErr := l.settle(ctx); errors.Is(settleErr, ErrSealed) {
+				err = settleErr
+			}
+		}
+	}
+	if errors.Is(err, ErrSealed) {
+		return l.fail(err)
+	}
+	return err
+}
+
+func (l *Log) writeCheckpoint(ctx context.Context, seq uint64, state io.Reader) error {
 	l.mu.Lock()
 	h, end := l.head, l.end
 	l.mu.Unlock()
@@ -47,7 +73,7 @@ func (l *Log) checkpoint(ctx context.Context, seq uint64, state io.Reader) error
 	case l.options.Restore == nil:
 		return errNoRestore
 	case state == nil:
-		return &tenure.InvalidError{Field: "snapshot", Value: "nil", Bound: "a reader"}
+		return errNilSnapshot
 	case seq > end.seq:
 		return &tenure.InvalidError{Field: "seq", Value: fmt.Sprint(seq), Bound: fmt.Sprintf("at most %d, the last record", end.seq)}
 	case seq < h.snapshot.seq:
@@ -58,20 +84,58 @@ func (l *Log) checkpoint(ctx context.Context, seq uint64, state io.Reader) error
 		return l.store.explainDamage(ctx, l.lease.Epoch(), err)
 	}
 	l.snapshots++ // parts of a failed upload may still arrive, so no number is reused
+	l.unsettledParts = true
 	s, err := l.store.putSnapshot(ctx, snapshot{epoch: l.lease.Epoch(), number: l.snapshots, seq: seq}, state)
 	if err != nil {
 		return err
 	}
 	h = h.withSnapshot(s, first)
-	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
-	defer cancel()
-	if l.version, err = l.store.swapHead(ctx, l.version, h); err != nil {
-		return l.fail(err)
+	l.unsettledSwap = true
+	version, err := l.store.swapHead(ctx, l.version, h)
+	if err != nil {
+		return err
 	}
-	l.mu.Lock()
-	l.head = h
-	l.mu.Unlock()
+	l.setHead(h, version)
+	l.unsettledParts = false
 	_ = l.store.deleteObsolete(ctx, h) // the next checkpoint or Sweep deletes whatever remains
+	return nil
+}
+
+func (l *Log) setHead(h head, version string) {
+	l.version, l.unsettledSwap = version, false
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if h.snapshot.epoch != l.head.snapshot.epoch || h.snapshot.number != l.head.snapshot.number {
+		l.failedAt, l.checkpointErr = 0, nil
+	}
+	l.head = h
+	l.reportBacklogLocked()
+}
+
+// settle cleans up after a failed checkpoint. Its swap may have succeeded or may still
+// arrive, so the head is rewritten first. Only then is it certain which parts are unused.
+func (l *Log) settle(ctx context.Context) error {
+	for l.unsettledParts {
+		h, version, err := l.readOwnHead(ctx)
+		if errors.Is(err, ErrSealed) {
+			_ = l.store.deleteObsolete(ctx, h) // Sweep deletes whatever remains
+		}
+		if err == nil && l.unsettledSwap {
+			if version, err = l.store.swapHead(ctx, version, h); errors.Is(err, errSuperseded) {
+				continue
+			}
+		}
+		if err != nil {
+			return err
+		}
+		l.setHead(h, version)
+		if err := l.store.deleteWhere(ctx, func(o object) bool {
+			return h.obsolete(o) || o.snapshot && o.epoch == h.seal && !h.snapshot.has(o)
+		}); err != nil {
+			return fmt.Errorf("delete a failed checkpoint: %w", err)
+		}
+		l.unsettledParts = false
+	}
 	return nil
 }
 
@@ -95,7 +159,8 @@ func (k keyStore) segmentAfter(ctx context.Context, h head, end position, seq ui
 }
 
 // putSnapshot uploads the state and returns s with its number of parts.
-func (k keyStore) putSnapshot(ctx context.Context, s snapshot, state io.Reader) (snapshot, error) {
+func (k keyStore) putSnapshot(ctx context.Context, s snapshot, state io.Reader) (_ snapshot, err error) {
+	defer catchPanic(&err)
 	var part bytes.Buffer
 	for ; ; s.parts++ {
 		part.Reset()
@@ -105,54 +170,8 @@ func (k keyStore) putSnapshot(ctx context.Context, s snapshot, state io.Reader) 
 		if part.Len() == 0 {
 			return s, nil
 		}
-		ctx, cancel := context.WithTimeout(ctx, writeTimeout)
-		err := k.put(ctx, s.part(s.parts), part.Bytes())
-		cancel()
-		if err != nil {
+		if err := k.put(ctx, s.part(s.parts), part.Bytes()); err != nil {
 			return s, err
 		}
 	}
-}
-
-// checkpointIfDue starts an automatic checkpoint unless a checkpoint is running.
-func (l *Log) checkpointIfDue() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	due := l.end.segment-l.head.first >= checkpointSegments+segmentsPerPart*l.head.snapshot.parts
-	if !due || l.options.Snapshot == nil || l.failure != nil {
-		return
-	}
-	select {
-	case l.checkpointSlot <- struct{}{}:
-		l.background.Go(func() {
-			defer func() { <-l.checkpointSlot }()
-			if err := l.checkpointState(l.lease.Context()); err != nil {
-				_ = l.fail(fmt.Errorf("automatic checkpoint: %w", err)) // the next call reports it
-			}
-		})
-	default:
-	}
-}
-
-// checkpointState writes a checkpoint from Options.Snapshot.
-func (l *Log) checkpointState(ctx context.Context) (err error) {
-	defer catchPanic(&err)
-	seq, state, err := l.captureState()
-	if err != nil {
-		return err
-	}
-	if closer, ok := state.(io.Closer); ok {
-		defer closer.Close()
-	}
-	return l.checkpoint(ctx, seq, state)
-}
-
-func (l *Log) captureState() (uint64, io.Reader, error) {
-	l.stateMu.Lock()
-	defer l.stateMu.Unlock()
-	if err := l.failed(); err != nil {
-		return 0, nil, err // Apply may have failed halfway
-	}
-	state, err := l.options.Snapshot()
-	return l.applied, state, err
 }

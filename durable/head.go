@@ -5,8 +5,12 @@ import (
 	"sort"
 )
 
-// maxRuns keeps the head, which every append reads, below 16 KiB.
-const maxRuns = 1000
+// maxRuns keeps the head, which every append reads, below 16 KiB. A log whose automatic
+// checkpoints keep failing may grow to maxFailingRuns.
+const (
+	maxRuns        = 1000
+	maxFailingRuns = 50 * maxRuns
+)
 
 // A head says which objects make up a key's log and which epoch may extend it.
 // Segments are numbered consecutively across epochs. The log is the snapshot, then the
@@ -21,6 +25,8 @@ type head struct {
 
 // A snapshot locates the state up to record seq. Its epoch is 0 if there is none.
 type snapshot struct{ epoch, number, parts, seq uint64 }
+
+func (s snapshot) has(o object) bool { return o.part < s.parts && o == s.part(o.part) }
 
 // A run is the segments of a past tenure, from the end of the previous run up to but
 // not including end.

@@ -104,12 +104,16 @@ func (k keyStore) explainDamage(ctx context.Context, epoch uint64, cause error) 
 
 // deleteObsolete deletes the objects that h, a current or past head, makes obsolete.
 func (k keyStore) deleteObsolete(ctx context.Context, h head) error {
+	return k.deleteWhere(ctx, h.obsolete)
+}
+
+func (k keyStore) deleteWhere(ctx context.Context, unused func(object) bool) error {
 	var names []string
 	for name, err := range k.backend.List(ctx, k.id) {
 		if err != nil {
 			return err
 		}
-		if o, ok := parseObject(name); ok && h.obsolete(o) {
+		if o, ok := parseObject(name); ok && unused(o) {
 			names = append(names, name)
 		}
 		if len(names) == deleteBatch {

@@ -2,6 +2,7 @@ package durable
 
 import (
 	"cmp"
+	"container/list"
 	"context"
 	"errors"
 	"fmt"
@@ -18,30 +19,44 @@ var errClosed = fmt.Errorf("the log is closed: %w", ErrBroken)
 type Log struct {
 	key     string
 	store   keyStore
+	stats   *stats
 	lease   *holder.Lease
 	options Options
 
 	stateMu sync.RWMutex // guards the caller's state and applied; taken before mu
 	applied uint64       // the last record passed to Apply
 
-	checkpointSlot chan struct{} // held during a checkpoint; guards version and snapshots
+	checkpointSlot chan struct{} // held during a checkpoint; guards this group
 	version        string        // of head
 	snapshots      uint64        // how many uploads this tenure has started
+	unsettledParts bool          // a failed checkpoint may have left parts
+	unsettledSwap  bool          // and may have changed the head, or still change it
 
-	mu         sync.Mutex
-	head       head
-	end        position // of the committed records
-	queue      []*batch // not yet being written
-	flushing   bool     // a goroutine is draining the queue
-	closed     bool
-	failure    error // matches ErrBroken
-	background sync.WaitGroup
+	mu       sync.Mutex
+	head     head
+	end      position // of the committed records
+	reported int64    // this Log's share of stats.backlog
+	closed   bool
+	failure  error // matches ErrBroken
+
+	queue      list.List // of *pendingAppend, oldest first
+	overloaded bool      // a caller has given up since the last batch was formed
+	flushing   bool      // a goroutine is draining the queue
+	flushes    sync.WaitGroup
+
+	nextCheck *sharedCheck // not yet begun
+	checking  bool         // a goroutine is running checks
+
+	source        *snapshotSource // of the running automatic checkpoint
+	failedAt      uint64          // the log's end when the last one failed, or 0
+	checkpointErr error           // and its error
 }
 
 // Check returns nil if no later tenure has opened or erased the key and the lease's
-// gate is open. It reads the head once. Call it before responding from memory, for
-// example to a repeated request. If the backend is unreachable, the error matches
-// [tenure.ErrUnavailable] and the Log remains usable.
+// gate is open. Concurrent calls share reads of the head; see also [Options.LocalReads].
+// Call it before responding from memory, for example to a repeated request. If the
+// backend is unreachable, the error matches [tenure.ErrUnavailable] and the Log remains
+// usable.
 func (l *Log) Check(ctx context.Context) error {
 	return opError("check", l.key, l.check(ctx))
 }
@@ -50,7 +65,10 @@ func (l *Log) check(ctx context.Context) error {
 	if err := l.usable(); err != nil {
 		return err
 	}
-	switch err := l.checkSeal(ctx); {
+	if l.options.LocalReads {
+		return l.lease.AssertHeld()
+	}
+	switch err := l.awaitSealCheck(ctx); {
 	case errors.Is(err, ErrSealed), errors.Is(err, ErrDamaged), errors.Is(err, ErrUnknownFormat):
 		return l.fail(err)
 	case err != nil:
@@ -60,16 +78,21 @@ func (l *Log) check(ctx context.Context) error {
 }
 
 func (l *Log) checkSeal(ctx context.Context) error {
-	h, _, err := l.store.readHead(ctx)
+	_, _, err := l.readOwnHead(ctx)
+	return err
+}
+
+// readOwnHead fails unless this Log may extend the head. It also returns a sealed head.
+func (l *Log) readOwnHead(ctx context.Context) (head, string, error) {
+	h, version, err := l.store.readHead(ctx)
 	switch epoch := l.lease.Epoch(); {
 	case err != nil:
-		return err
 	case h.seal < epoch:
-		return damagedError(l.store.id+"/head", "missing or rolled back")
+		err = damagedError(l.store.id+"/head", "missing or rolled back")
 	case !h.writableBy(epoch):
-		return sealedError(epoch, h.seal)
+		err = sealedError(epoch, h.seal)
 	}
-	return nil
+	return h, version, err
 }
 
 // Read is a linearizable read: it calls [Log.Check] and then read, and returns the
@@ -85,7 +108,11 @@ func (l *Log) Read(ctx context.Context, read func(seq uint64) error) error {
 	if err := l.usable(); err != nil { // Apply may have failed halfway since the check
 		return opError("read", l.key, err)
 	}
-	return read(l.applied)
+	err := read(l.applied)
+	if err == nil && l.options.LocalReads {
+		return opError("read", l.key, l.lease.AssertHeld())
+	}
+	return err
 }
 
 // Backlog returns the number of records since the last checkpoint, which the next
@@ -96,15 +123,38 @@ func (l *Log) Backlog() uint64 {
 	return l.end.seq - l.head.snapshot.seq
 }
 
-// Close rejects further calls and waits for pending appends and a running automatic
-// checkpoint. It returns the failure that broke the Log, if any. It does not release
-// the lease. Acknowledged records are durable without it.
+func (l *Log) reportBacklogLocked() {
+	backlog := int64(l.end.seq - l.head.snapshot.seq)
+	if l.closed {
+		backlog = 0
+	}
+	l.stats.backlog.Add(backlog - l.reported)
+	l.reported = backlog
+}
+
+// Close rejects further calls and waits for pending appends. It does not release the
+// lease. Acknowledged records are durable without it.
+//
+// With [Options.Snapshot], it writes a checkpoint if the next owner would otherwise
+// replay more than a few batches. A checkpoint that takes over 250 ms continues in the
+// background, from a copy of the snapshot.
+//
+// Close returns the failure that broke the Log, or else the error of the last automatic
+// checkpoint before the call, unless a later one has succeeded.
 func (l *Log) Close() error {
 	l.mu.Lock()
+	first := !l.closed
 	l.closed = true
+	l.reportBacklogLocked()
 	l.mu.Unlock()
-	l.background.Wait()
-	return opError("close", l.key, l.failed())
+	l.flushes.Wait()
+	failure := l.failed()
+	if first {
+		l.checkpointAtClose()
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return opError("close", l.key, cmp.Or(failure, l.checkpointErr))
 }
 
 func (l *Log) usable() error {
@@ -130,6 +180,9 @@ func (l *Log) failed() error {
 func (l *Log) fail(cause error) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if l.failure == nil && !errors.Is(cause, ErrSealed) {
+		l.stats.broken.Add(1)
+	}
 	l.failure = cmp.Or(l.failure, fmt.Errorf("%w: %w", ErrBroken, cause))
 	return l.failure
 }

@@ -19,6 +19,10 @@ type Options struct {
 	Create bool
 	// DropForgotten erases forgotten data instead of returning ErrForgotten.
 	DropForgotten bool
+	// LocalReads makes Read and Check trust the lease's gate instead of reading the
+	// seal, so that they make no request. If this process's clock stops while another
+	// takes over the key, a read can be stale. Writes are as safe as without it.
+	LocalReads bool
 
 	// Apply is required. It receives each record once, in order: stored records during
 	// Open, and new records before their Append returns. It may keep the slice.
@@ -32,7 +36,7 @@ type Options struct {
 	// Snapshot, if set, enables automatic checkpoints. It returns the current state.
 	// The reader is consumed in the background, so later calls of Apply must not change
 	// its content. It is closed afterwards if it is an io.Closer. A failed automatic
-	// checkpoint breaks the Log.
+	// checkpoint leaves the Log usable; [Store.Status] and [Log.Close] report it.
 	Snapshot func() (io.Reader, error)
 }
 
@@ -58,10 +62,11 @@ func (s *Store) Open(ctx context.Context, key string, lease *holder.Lease, optio
 	if err != nil {
 		return nil, opError("open", key, err)
 	}
-	l := &Log{key: key, store: k, lease: lease, options: options, checkpointSlot: make(chan struct{}, 1)}
+	l := &Log{key: key, store: k, stats: &s.backend.stats, lease: lease, options: options, checkpointSlot: make(chan struct{}, 1)}
 	if err := l.open(ctx); err != nil {
 		return nil, opError("open", key, err)
 	}
+	l.reportBacklogLocked() // l is not shared yet
 	return l, nil
 }
 
@@ -85,13 +90,8 @@ func (l *Log) open(ctx context.Context) error {
 	l.applied = l.end.seq
 	// Closing the old tail excludes whatever its writer uploads from now on.
 	l.head = l.head.withNewTail(l.end.segment)
-	if l.version, err = l.store.swapHead(ctx, l.version, l.head); err != nil {
-		return err
-	}
-	if len(l.head.runs) >= maxRuns && l.options.Snapshot != nil {
-		return l.checkpointState(ctx)
-	}
-	return nil
+	l.version, err = l.store.swapHead(ctx, l.version, l.head)
+	return err
 }
 
 // seal raises the stored seal to the lease's epoch, and creates the log if necessary.

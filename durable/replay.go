@@ -5,12 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"iter"
-	"sync"
+	"time"
 )
 
-// readAhead is how many segments a replay fetches concurrently.
-const readAhead = 8
+// orphanTimeout limits how long Open tries to delete the parts of a crashed checkpoint.
+const orphanTimeout = time.Second
 
 // A position is the end of a log.
 type position struct {
@@ -20,17 +19,20 @@ type position struct {
 
 // replay passes the log of a sealed head to the callbacks and returns its end.
 func (k keyStore) replay(ctx context.Context, h head, options Options) (position, error) {
-	end, err := k.tailEnd(ctx, h)
+	end, orphans, err := k.survey(ctx, h)
 	if err != nil {
 		return position{}, err
 	}
+	segments := k.fetchSegments(ctx, h, h.first, end)
+	defer segments.stop()
 	if h.snapshot.epoch != 0 {
 		if err := k.restore(ctx, h.snapshot, options.Restore); err != nil {
 			return position{}, err
 		}
 	}
 	at := position{h.first, h.snapshot.seq}
-	for s, err := range k.segments(ctx, h, end) {
+	for segments.more() {
+		s, err := segments.nextSegment()
 		if err != nil {
 			return position{}, err
 		}
@@ -45,6 +47,11 @@ func (k keyStore) replay(ctx context.Context, h head, options Options) (position
 		}
 		at = position{at.segment + 1, s.lastSeq()}
 	}
+	if len(orphans) > 0 {
+		ctx, cancel := context.WithTimeout(ctx, orphanTimeout)
+		defer cancel()
+		_ = k.backend.Delete(ctx, k.id, orphans) // Sweep deletes whatever remains
+	}
 	return at, nil
 }
 
@@ -58,55 +65,36 @@ func (o Options) applySegment(s segment) error {
 	return nil
 }
 
-// tailEnd returns the number after the tail's last segment. The listing sees past a
-// gap, which the replay then reports. The reads keep a stale listing from
-// truncating the log.
-func (k keyStore) tailEnd(ctx context.Context, h head) (uint64, error) {
-	end := h.tailStart()
+// survey returns the number after the tail's last segment, and the names of unused
+// snapshot parts. The listing sees past a gap, which the replay then reports. The reads
+// keep a stale listing from truncating the log.
+func (k keyStore) survey(ctx context.Context, h head) (end uint64, orphans []string, err error) {
+	end = h.tailStart()
 	for name, err := range k.backend.List(ctx, k.id) {
 		if err != nil {
-			return 0, fmt.Errorf("list segments: %w", err)
+			return 0, nil, fmt.Errorf("list segments: %w", err)
 		}
-		if o, ok := parseObject(name); ok && o.number >= end && o == h.segment(o.number) {
+		switch o, ok := parseObject(name); {
+		case ok && o.number >= end && o == h.segment(o.number):
 			end = o.number + 1
+		case ok && o.snapshot && h.obsolete(o) && len(orphans) < deleteBatch:
+			orphans = append(orphans, name)
 		}
 	}
 	for ; ; end++ {
 		_, err := k.backend.Get(ctx, k.id, h.segment(end).name())
 		if errors.Is(err, ErrAbsent) {
-			return end, nil
+			return end, orphans, nil
 		}
 		if err != nil {
-			return 0, fmt.Errorf("find the last segment: %w", err)
-		}
-	}
-}
-
-// segments yields the head's segments before end, in order.
-func (k keyStore) segments(ctx context.Context, h head, end uint64) iter.Seq2[segment, error] {
-	return func(yield func(segment, error) bool) {
-		for n := h.first; n < end; n += readAhead {
-			var (
-				segments [readAhead]segment
-				errs     [readAhead]error
-				reads    sync.WaitGroup
-			)
-			count := min(readAhead, end-n)
-			for i := range count {
-				reads.Go(func() { segments[i], errs[i] = k.getSegment(ctx, h.segment(n+i)) })
-			}
-			reads.Wait()
-			for i := range count {
-				if !yield(segments[i], errs[i]) {
-					return
-				}
-			}
+			return 0, nil, fmt.Errorf("find the last segment: %w", err)
 		}
 	}
 }
 
 func (k keyStore) restore(ctx context.Context, s snapshot, restore func(io.Reader) error) error {
-	r := &snapshotReader{ctx: ctx, store: k, snapshot: s}
+	r := &snapshotReader{parts: k.fetch(ctx, s.part, 0, s.parts, windowBytes/partBytes)}
+	defer r.parts.stop()
 	err := restore(r)
 	if r.err != nil {
 		return r.err // even if the callback ignored it
@@ -119,21 +107,18 @@ func (k keyStore) restore(ctx context.Context, s snapshot, restore func(io.Reade
 
 // A snapshotReader streams a snapshot, one verified part at a time.
 type snapshotReader struct {
-	ctx      context.Context
-	store    keyStore
-	snapshot snapshot
-	next     uint64
-	unread   []byte
-	err      error
+	parts  *fetcher
+	unread []byte
+	err    error
 }
 
 func (r *snapshotReader) Read(p []byte) (int, error) {
 	for len(r.unread) == 0 && r.err == nil {
-		if r.next == r.snapshot.parts {
+		if !r.parts.more() {
 			return 0, io.EOF
 		}
-		r.unread, r.err = r.store.get(r.ctx, r.snapshot.part(r.next))
-		r.next++
+		part := r.parts.next()
+		r.unread, r.err = part.payload, part.err
 	}
 	n := copy(p, r.unread)
 	r.unread = r.unread[n:]

@@ -75,3 +75,12 @@ func (o *operationStats) failingSince(t time.Time) time.Time {
 	}
 	return t
 }
+
+func (s *stats) countCheckpoint(key string, err error) {
+	if err == nil {
+		s.checkpoints.Add(1)
+	} else if !errors.Is(err, ErrSealed) {
+		s.checkpointFailures.Add(1)
+		s.lastCheckpointFailure.Store(&failure{err: opError("checkpoint", key, err), last: time.Now()})
+	}
+}

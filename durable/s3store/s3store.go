@@ -23,7 +23,7 @@ import (
 
 const (
 	headName          = "head"
-	concurrentDeletes = 8
+	concurrentDeletes = 32
 )
 
 var (
