@@ -22,6 +22,7 @@ type Log struct {
 	stats   *stats
 	lease   *holder.Lease
 	options Options
+	checks  batcher[struct{}] // of the seal
 
 	stateMu sync.RWMutex // guards the caller's state and applied; taken before mu
 	applied uint64       // the last record passed to Apply
@@ -44,9 +45,6 @@ type Log struct {
 	flushing   bool      // a goroutine is draining the queue
 	flushes    sync.WaitGroup
 
-	nextCheck *sharedCheck // not yet begun
-	checking  bool         // a goroutine is running checks
-
 	source        *snapshotSource // of the running automatic checkpoint
 	failedAt      uint64          // the log's end when the last one failed, or 0
 	checkpointErr error           // and its error
@@ -68,7 +66,7 @@ func (l *Log) check(ctx context.Context) error {
 	if l.options.LocalReads {
 		return l.lease.AssertHeld()
 	}
-	switch err := l.awaitSealCheck(ctx); {
+	switch err := l.checks.do(ctx, struct{}{}, 0); {
 	case errors.Is(err, ErrSealed), errors.Is(err, ErrDamaged), errors.Is(err, ErrUnknownFormat):
 		return l.fail(err)
 	case err != nil:

@@ -1,0 +1,91 @@
+package durable
+
+import (
+	"context"
+	"slices"
+	"sync"
+)
+
+// A batcher merges concurrent calls. A call joins only a batch that has not begun, so
+// the batch sees everything that completed before the call. An idle batcher adds no delay
+// and has no goroutine.
+type batcher[T any] struct {
+	run     func(context.Context, []T) error
+	lanes   int // how many batches can run concurrently
+	maxSize int // of the calls in one batch
+
+	mu      sync.Mutex
+	queue   []*batch[T]
+	running int
+}
+
+type batch[T any] struct {
+	ctx     context.Context // cancelled when the last waiter leaves
+	cancel  context.CancelFunc
+	calls   []T
+	size    int
+	waiters int
+	done    chan struct{} // closed once err is set
+	err     error
+}
+
+// do returns the error of the call's batch. If ctx is cancelled, the call may still run.
+func (b *batcher[T]) do(ctx context.Context, call T, size int) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	joined := b.join(call, size)
+	select {
+	case <-joined.done:
+		return joined.err
+	case <-ctx.Done():
+		b.leave(joined)
+		return ctx.Err()
+	}
+}
+
+func (b *batcher[T]) join(call T, size int) *batch[T] {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if len(b.queue) == 0 || b.queue[len(b.queue)-1].size+size > b.maxSize {
+		ctx, cancel := context.WithCancel(context.Background())
+		b.queue = append(b.queue, &batch[T]{ctx: ctx, cancel: cancel, done: make(chan struct{})})
+		if b.running < b.lanes {
+			b.running++
+			go b.drain()
+		}
+	}
+	last := b.queue[len(b.queue)-1]
+	last.calls, last.size = append(last.calls, call), last.size+size
+	last.waiters++
+	return last
+}
+
+func (b *batcher[T]) leave(left *batch[T]) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if left.waiters--; left.waiters == 0 {
+		left.cancel()
+		b.queue = slices.DeleteFunc(b.queue, func(queued *batch[T]) bool { return queued == left })
+	}
+}
+
+func (b *batcher[T]) drain() {
+	for next := b.pop(); next != nil; next = b.pop() {
+		next.err = b.run(next.ctx, next.calls)
+		next.cancel()
+		close(next.done)
+	}
+}
+
+func (b *batcher[T]) pop() *batch[T] {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if len(b.queue) == 0 {
+		b.running--
+		return nil
+	}
+	first := b.queue[0]
+	b.queue = slices.Delete(b.queue, 0, 1)
+	return first
+}

@@ -1,0 +1,180 @@
+package durable
+
+import (
+	"context"
+	"crypto/sha256"
+	"database/sql"
+	"database/sql/driver"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+)
+
+// A pooler in transaction mode can deliver one client's parameters to the statement that
+// another has prepared. Each statement therefore takes a hash of its own text as $1, and
+// raises an error for any other value. All take five parameters, which no statement of
+// 0.2.0 accepts. The guard also checks for a standby, because each connection of a pool
+// may reach a different server. Plain SQL cannot raise an error, so it casts the message.
+const guard = `(SELECT (CASE
+	WHEN $1::text <> '{tag}' OR num_nulls($2::text, $3::text, $4::text, $5::bytea) > 4 THEN '` + mixedUpMark + `'
+	WHEN pg_is_in_recovery() THEN '` + standbyMark + `'
+	ELSE 'true' END)::boolean)`
+
+const (
+	mixedUpMark = "tenure: parameters of another statement"
+	standbyMark = "tenure: standby"
+
+	// syncCommit is a true condition that makes its statement commit synchronously,
+	// whatever the session's setting.
+	syncCommit = `(SELECT set_config('synchronous_commit',
+		CASE current_setting('synchronous_commit') WHEN 'remote_apply' THEN 'remote_apply' ELSE 'on' END, true) <> '')`
+
+	// A write that takes longer than slowCommit is confirmed, up to maxConfirmations times.
+	slowCommit       = 500 * time.Millisecond
+	maxConfirmations = 3
+)
+
+var (
+	errStandby = errors.New("the PostgreSQL server is a standby and may return stale data; connect to the primary")
+	errPooler  = errors.New("a connection pooler has mixed up prepared statements; add default_query_exec_mode=exec (pgx) or binary_parameters=yes (lib/pq) to the connection string")
+)
+
+type statement struct{ text, tag string }
+
+// parameters are $2 to $5. Lists are joined by commas, because drivers disagree on arrays.
+type parameters struct {
+	a, b, c string
+	data    []byte
+}
+
+func (s statement) arguments(p parameters) []any { return []any{s.tag, p.a, p.b, p.c, p.data} }
+
+type statements struct {
+	createTables                                         string
+	heads, create, swap, put, get, delete, list, listIDs statement
+	confirm                                              statement
+}
+
+// newStatements uses the search path if schema is empty.
+func newStatements(schema string) statements {
+	prefix, createSchema := "", ""
+	if schema != "" {
+		prefix = `"` + schema + `".`
+		createSchema = `IF to_regnamespace('"` + schema + `"') IS NULL THEN CREATE SCHEMA IF NOT EXISTS "` + schema + `"; END IF;`
+	}
+	qualify := strings.NewReplacer("tenure_heads", prefix+"tenure_heads", "tenure_objects", prefix+"tenure_objects").Replace
+	define := func(text string) statement {
+		text = qualify(text)
+		tag := fmt.Sprintf("tenure-%.8x", sha256.Sum256([]byte(text)))
+		return statement{strings.Replace(text, "{guard}", strings.Replace(guard, "{tag}", tag, 1), 1), tag}
+	}
+	return statements{
+		// The lock is needed because concurrent CREATE ... IF NOT EXISTS can fail.
+		createTables: `DO $$ BEGIN IF to_regclass('` + prefix + `tenure_heads') IS NULL THEN
+			PERFORM pg_advisory_xact_lock(hashtext('tenure_heads'));` + createSchema + qualify(PostgresSchema) + `END IF; END $$`,
+
+		heads: define(`SELECT n, version, data FROM unnest(string_to_array($2::text, ',')) WITH ORDINALITY wanted (key, n),
+			LATERAL (SELECT version, data FROM tenure_heads WHERE id = key LIMIT 1) found WHERE {guard}`),
+		create: define(`INSERT INTO tenure_heads SELECT $2::text, 1, $5::bytea WHERE {guard} AND ` + syncCommit + ` ON CONFLICT DO NOTHING`),
+		swap: define(`UPDATE tenure_heads SET version = version + 1, data = $5::bytea
+			WHERE id = $2::text AND version::text = $3::text AND {guard} AND ` + syncCommit),
+		// A repeated Put rewrites the row, so that its commit also waits for the standby.
+		put: define(`INSERT INTO tenure_objects
+			SELECT id, name, substr($5::bytea, split_part(span, '+', 1)::int + 1, split_part(span, '+', 2)::int)
+			FROM unnest(string_to_array($2::text, ','), string_to_array($3::text, ','), string_to_array($4::text, ',')) batch (id, name, span)
+			WHERE {guard} AND ` + syncCommit + ` ON CONFLICT (id, name) DO UPDATE SET data = excluded.data`),
+		get:     define(`SELECT data FROM tenure_objects WHERE id = $2::text AND name = $3::text AND {guard}`),
+		delete:  define(`DELETE FROM tenure_objects WHERE id = $2::text AND name = ANY (string_to_array($3::text, ',')) AND {guard} AND ` + syncCommit),
+		list:    define(`SELECT name FROM tenure_objects WHERE id = $2::text AND name > $3::text AND {guard} ORDER BY name LIMIT ` + fmt.Sprint(postgresPage)),
+		listIDs: define(`SELECT id FROM tenure_heads WHERE id > $3::text AND {guard} ORDER BY id LIMIT ` + fmt.Sprint(postgresPage)),
+		// The row lock blocks no swap. It is logged, so the commit waits for the standby.
+		confirm: define(`SELECT FROM tenure_heads WHERE current_setting('synchronous_standby_names') <> '' AND {guard} AND ` + syncCommit + `
+			LIMIT 1 FOR KEY SHARE`),
+	}
+}
+
+// withConn creates the tables on first use, and removes a connection to a standby from the pool.
+func (p *postgresBackend) withConn(ctx context.Context, use func(*sql.Conn) error) error {
+	if p.schemaErr != nil {
+		return p.schemaErr
+	}
+	conn, err := p.db.Conn(ctx)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	if !p.hasTables.Load() {
+		if _, err = conn.ExecContext(ctx, p.sql.createTables); err != nil {
+			err = fmt.Errorf("find or create the PostgreSQL tables: %w", err)
+		} else {
+			p.hasTables.Store(true)
+		}
+	}
+	if err == nil {
+		err = use(conn)
+	}
+	if err == nil {
+		return nil
+	}
+	switch state := sqlState(err); {
+	case strings.Contains(err.Error(), standbyMark), state == "25006": // a read-only transaction
+		_ = conn.Raw(func(any) error { return driver.ErrBadConn }) // closes it
+		return fmt.Errorf("%w: %w", errStandby, err)
+	case strings.Contains(err.Error(), mixedUpMark), state == "26000", state == "42P05": // no such or duplicate statement
+		return fmt.Errorf("%w: %w", errPooler, err)
+	}
+	return err
+}
+
+func sqlState(err error) string {
+	var server interface{ SQLState() string }
+	if errors.As(err, &server) {
+		return server.SQLState()
+	}
+	return ""
+}
+
+// exec returns the number of rows changed.
+//
+// If the wait for a synchronous standby is cancelled, PostgreSQL reports success with a
+// warning, which database/sql hides. A slow write is therefore followed by another
+// commit, which waits for the standby again.
+func (p *postgresBackend) exec(ctx context.Context, s statement, args parameters) (changed int64, err error) {
+	err = p.withConn(ctx, func(conn *sql.Conn) error {
+		for n := range 1 + maxConfirmations {
+			start := time.Now()
+			result, err := conn.ExecContext(ctx, s.text, s.arguments(args)...)
+			if err != nil {
+				return err
+			}
+			rows, err := result.RowsAffected()
+			if n == 0 {
+				changed = rows
+			}
+			if err != nil || rows == 0 || time.Since(start) < slowCommit {
+				return errors.Join(err, ctx.Err()) // the driver itself may have cancelled the wait
+			}
+			s, args = p.sql.confirm, parameters{}
+		}
+		return ctx.Err()
+	})
+	return changed, err
+}
+
+// query calls scan for each row.
+func (p *postgresBackend) query(ctx context.Context, s statement, args parameters, scan func(*sql.Rows) error) error {
+	return p.withConn(ctx, func(conn *sql.Conn) error {
+		rows, err := conn.QueryContext(ctx, s.text, s.arguments(args)...)
+		if err != nil {
+			return err
+		}
+		defer rows.Close()
+		for rows.Next() {
+			if err := scan(rows); err != nil {
+				return err
+			}
+		}
+		return rows.Err()
+	})
+}
