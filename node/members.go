@@ -139,7 +139,7 @@ func (n *Node) confirmed(ctx context.Context, read func() (raft.Configuration, e
 	if err != nil {
 		return raft.Configuration{}, err
 	}
-	_, err = localIndex(ctx, s)
+	_, err = s.ReadIndex(ctx)
 	return c, err
 }
 

@@ -31,7 +31,7 @@ func (n *Node) prune(ctx context.Context, req tenure.PruneRequest, hops int) (re
 		if s == nil {
 			return n.notLeader()
 		}
-		if _, err := localIndex(ctx, s); err != nil { // so that the listing is current
+		if _, err := s.ReadIndex(ctx); err != nil { // so that the listing is current
 			return err
 		}
 		result, err = s.Prune(ctx, req)

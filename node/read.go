@@ -13,7 +13,6 @@ import (
 
 	"example.com/tenure"
 	"example.com/tenure/internal/expiry"
-	"example.com/tenure/internal/leader"
 	"example.com/tenure/internal/route"
 	"example.com/tenure/internal/wire"
 	"example.com/tenure/node/internal/port"
@@ -42,7 +41,7 @@ func read[Answer any](ctx context.Context, n *Node, key string, try func() (Answ
 
 func (n *Node) tryReadIndex(ctx context.Context) (uint64, error) {
 	if s := n.sequencer.Load(); s != nil {
-		return localIndex(ctx, s)
+		return s.ReadIndex(ctx)
 	}
 	conn, err := n.leaderConn(ctx)
 	if err != nil {
@@ -51,15 +50,6 @@ func (n *Node) tryReadIndex(ctx context.Context) (uint64, error) {
 	var index uint64
 	err = conn.Ask(ctx, wire.OpReadIndex, wire.FlagForwarded, nil, &index)
 	return index, err
-}
-
-// localIndex reads through this node's own log.
-func localIndex(ctx context.Context, s *leader.Sequencer) (uint64, error) {
-	req := &leader.Request{}
-	if _, err := s.Do(ctx, req); err != nil {
-		return 0, err
-	}
-	return req.Index, req.Err
 }
 
 // A mark is when a leader said how far the log is committed.

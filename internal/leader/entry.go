@@ -90,6 +90,7 @@ func (s *Sequencer) next() *entry {
 		return nil
 	}
 	e := entries.Get().(*entry)
+	s.nextRead.Store(nil) // a later read needs a later entry
 	e.reads, s.reads = s.reads, nil
 	s.takeMarker(e, now)
 	// Renewals go first, since a flood of acquires must not end tenures, but

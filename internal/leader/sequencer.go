@@ -56,6 +56,8 @@ type Sequencer struct {
 	established atomic.Bool   // an entry of this leadership was applied
 	inherited   int           // records when the leadership was established
 
+	nextRead atomic.Pointer[sharedRead] // that callers may join, or nil
+
 	mu       sync.Mutex
 	over     bool       // nothing is taken any more
 	inbox    []*Request // in order of arrival
