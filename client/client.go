@@ -230,7 +230,7 @@ func (a attempt) Lease(ctx context.Context, b route.Batch) []tenure.Result {
 	// gets no answer is a reason to ask elsewhere. So is a node that passes on nothing:
 	// it may be cut off from the others.
 	answered := slices.ContainsFunc(results, func(r tenure.Result) bool { return !errors.Is(r.Err, tenure.ErrUnavailable) })
-	if a.Conn.Err() != nil || ctx.Err() != nil && b.Waits == nil || !answered && a.Flags&wire.FlagForwarded == 0 {
+	if a.Conn.Err() != nil || a.Conn.Stalled() != nil || ctx.Err() != nil && b.Waits == nil || !answered && a.Flags&wire.FlagForwarded == 0 {
 		a.client.conns.Rotate(a.addr, a.Conn)
 		a.client.failed(a.addr)
 	} else if answered {

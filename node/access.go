@@ -89,5 +89,5 @@ func (h *handler) serveGuarded(req *wire.Request, b route.Batch) {
 			h.guard.RecordForget(c.Key, c.Owner, c.Epoch, results[i].Err)
 		}
 	}
-	req.Reply(wire.AppendLeaseAnswer(nil, b.Commands, results))
+	h.replyLease(req, b, results)
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 
 	"example.com/tenure"
 	"example.com/tenure/auth"
@@ -21,9 +22,8 @@ type handler struct {
 	node  *Node
 	conn  net.Conn
 	guard *access.Guard // of the other end
-	// client says that the other end is no node, and keeps that it holds leases, as
-	// the port knows.
-	client, keeps bool
+	// client says that the other end is no node.
+	client bool
 }
 
 func (n *Node) newHandler(conn net.Conn, peer wire.Hello) *handler {
@@ -111,7 +111,7 @@ func serve[Ask any](n *Node, req *wire.Request, f func(ctx context.Context, ask 
 		req.Reply(wire.AppendFailure(nil, malformed(err)))
 		return
 	}
-	if !affordable(req, req.Spend(taskMemory)) {
+	if !affordable(req, req.Demote()) || !affordable(req, req.Spend(taskMemory)) {
 		return
 	}
 	n.background.start(func() {
@@ -186,9 +186,8 @@ func (h *handler) serveLease(req *wire.Request) {
 	if first.Kind != fsm.Acquire && h.guard.RoleFor(first.Key) >= auth.Lease {
 		held := n.machine.Holds(first.Owner)
 		req.Reserve(first.Owner, held*leaseMemory)
-		if keeps := held > 0; keeps != h.keeps {
-			h.keeps = keeps
-			n.port.Keep(h.conn, keeps)
+		if held > 0 && first.Kind == fsm.Renew {
+			n.port.Keep(h.conn, min(first.TTL, n.askableTTL()))
 		}
 	}
 	if hops(req) == 0 && n.sequencer.Load() == nil { // during an election, do not decode every retry only to refuse it
@@ -196,7 +195,8 @@ func (h *handler) serveLease(req *wire.Request) {
 		return
 	}
 	// What waits has memory of its own, and must not need it twice.
-	if waiting && !affordable(req, req.Linger()) || !affordable(req, req.Spend(count*commandMemory)) {
+	if waiting && !affordable(req, req.Linger()) || first.Kind == fsm.Acquire && !affordable(req, req.Demote()) ||
+		!affordable(req, req.Spend(count*commandMemory)) {
 		return
 	}
 	commands, waits, err := wire.DecodeLeaseRequest(req.Payload)
@@ -214,24 +214,36 @@ func (h *handler) serveLease(req *wire.Request) {
 		return
 	}
 	if s := n.sequencer.Load(); s != nil {
-		n.proposeLease(req, b, s)
+		h.proposeLease(req, b, s)
 		return
 	}
 	if hops(req) == 0 {
 		req.Reply(wire.AppendFailure(nil, n.notLeader()))
 		return
 	}
-	n.background.start(func() { n.passOn(req, b) })
+	n.background.start(func() { h.passOn(req, b) })
+}
+
+// replyLease responds to a batch. A grant protects the connection from eviction, also
+// before the first renewal.
+func (h *handler) replyLease(req *wire.Request, b route.Batch, results []tenure.Result) {
+	if b.Commands[0].Kind == fsm.Acquire {
+		if i := slices.IndexFunc(results, func(r tenure.Result) bool { return r.Err == nil }); i >= 0 {
+			h.node.port.Keep(h.conn, results[i].Grant.TTL)
+		}
+	}
+	req.Reply(wire.AppendLeaseAnswer(nil, b.Commands, results))
 }
 
 // proposeLease answers a batch from this node's own log.
-func (n *Node) proposeLease(req *wire.Request, b route.Batch, s *leader.Sequencer) {
+func (h *handler) proposeLease(req *wire.Request, b route.Batch, s *leader.Sequencer) {
+	n := h.node
 	if b.Check(n.askableTTL()) != nil {
-		n.background.start(func() { n.passOn(req, b) }) // the router answers the invalid ones
+		n.background.start(func() { h.passOn(req, b) }) // the router answers the invalid ones
 		return
 	}
 	ask := &leader.Request{Commands: b.Commands, Waits: b.Waits, Done: func(r *leader.Request) {
-		req.Reply(wire.AppendLeaseAnswer(nil, b.Commands, r.Results))
+		h.replyLease(req, b, r.Results)
 	}}
 	submit(req, s, ask)
 }
@@ -247,11 +259,10 @@ func submit(req *wire.Request, s *leader.Sequencer, ask *leader.Request) {
 
 // passOn makes one attempt at the leader on behalf of another's caller, which
 // decides itself whether to make another one.
-func (n *Node) passOn(req *wire.Request, b route.Batch) {
-	ctx, cancel := n.bound(req.Context())
+func (h *handler) passOn(req *wire.Request, b route.Batch) {
+	ctx, cancel := h.node.bound(req.Context())
 	defer cancel()
-	results := n.router.Once(ctx, b)
-	req.Reply(wire.AppendLeaseAnswer(nil, b.Commands, results))
+	h.replyLease(req, b, h.node.router.Once(ctx, b))
 }
 
 func (n *Node) serveReadIndex(req *wire.Request) {

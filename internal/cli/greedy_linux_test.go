@@ -46,9 +46,7 @@ func TestNobodyStarvesANode(t *testing.T) {
 	if underRace {
 		t.Skip("the race detector makes each step of the node so much slower that it costs more than the clients: run it without")
 	}
-	// The clients saturate the node, so renewals can stall for half a minute if many other
-	// processes compete for the CPU. The TTL allows for that.
-	const leases, ttl, siege = 2000, 2 * time.Minute, 25 * time.Second
+	const leases, ttl, siege = 2000, 20 * time.Second, 25 * time.Second
 	addr, pid := startStarved(t)
 	h := holderAt(t, addr, ttl)
 	held := acquireMany(t, h, leases)
@@ -69,8 +67,8 @@ func TestNobodyStarvesANode(t *testing.T) {
 		}
 		return count
 	}
-	// Until half of the leases were renewed and each kind was told its bound, however long that takes on this machine.
-	for time.Since(start) < siege || renewed() < leases/2 || time.Since(start) < 4*testPatience && slices.ContainsFunc(all, (*attack).silent) {
+	// Until every lease was renewed and each kind was told its bound, however long that takes on this machine.
+	for time.Since(start) < siege || renewed() < leases || time.Since(start) < 4*testPatience && slices.ContainsFunc(all, (*attack).silent) {
 		for _, lease := range held {
 			if err := lease.AssertHeld(); err != nil {
 				cancel()

@@ -3,6 +3,7 @@ package route
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync"
 	"time"
 
@@ -24,24 +25,38 @@ type Pool struct {
 	ctx context.Context
 	end context.CancelFunc
 
-	mu       sync.Mutex
-	byAddr   map[string]*peerConn
-	draining sync.WaitGroup // connections that Rotate replaced
+	mu      sync.Mutex
+	byAddr  map[string]*peerConn
+	dials   map[string]*dial // that callers wait for
+	running sync.WaitGroup   // dials, and replaced connections until they are closed
 }
 
-// A peerConn is one attempt to connect to an address, and the connection that came of it.
+// A peerConn is a connection to an address.
 type peerConn struct {
-	dialled chan struct{} // closed when the others are set
-	conn    *wire.Conn    // nil if there is an error
-	peer    wire.Hello
-	began   time.Time
-	err     error
+	conn *wire.Conn
+	peer wire.Hello
+
+	// Under the pool's lock:
+	began   time.Time // when it was dialled, or when a dial last failed to replace it
+	rotated bool      // a new connection is preferred
+}
+
+// works reports whether c, which may be nil, accepts calls.
+func (c *peerConn) works() bool { return c != nil && c.conn.Err() == nil && c.conn.Stalled() == nil }
+
+// hangUp closes the connection.
+func (c *peerConn) hangUp() { _ = c.conn.Close() }
+
+// A dial is the wait for a new connection, which all callers of an address share.
+type dial struct {
+	done chan struct{}
+	err  error
 }
 
 // NewPool returns a pool that dials over a network and says hello as self does. The
 // caller must call Close.
 func NewPool(network wire.Network, self func() wire.Hello) *Pool {
-	p := &Pool{network: network, self: self, meet: func(string, wire.Hello) *wire.Refused { return nil }, byAddr: make(map[string]*peerConn)}
+	p := &Pool{network: network, self: self, meet: func(string, wire.Hello) *wire.Refused { return nil }, byAddr: make(map[string]*peerConn), dials: make(map[string]*dial)}
 	p.ctx, p.end = context.WithCancel(context.Background())
 	return p
 }
@@ -77,21 +92,16 @@ func (p *Pool) meetAgain() {
 	}
 }
 
-// Get returns a connection to addr that stands, dialling one if need be. It
-// blocks until then or until ctx ends. An error is definite: nothing was sent.
+// Get returns a working connection to addr, dialling one if necessary. It blocks
+// for up to dialTimeout, or until ctx ends. An error is definite: nothing was sent.
 func (p *Pool) Get(ctx context.Context, addr string) (*wire.Conn, wire.Hello, error) {
 	for {
-		c, err := p.at(addr)
+		c, err := p.await(ctx, addr)
 		if err != nil {
 			return nil, wire.Hello{}, err
 		}
-		select {
-		case <-c.dialled:
-		case <-ctx.Done():
-			return nil, wire.Hello{}, ctx.Err()
-		}
-		if c.err != nil || p.meet(addr, c.peer) == nil {
-			return c.conn, c.peer, c.err
+		if p.meet(addr, c.peer) == nil {
+			return c.conn, c.peer, nil
 		}
 		p.leave(c, addr)
 		c.hangUp()
@@ -107,48 +117,96 @@ func (p *Pool) Ask(ctx context.Context, addr string, op byte, request, answer an
 	return conn.Ask(ctx, op, 0, request, answer)
 }
 
-// at returns the connection to an address, which may still be dialled. All who want it
-// meanwhile wait for the same dial and share its failure. It goes on without them: else
-// callers in a hurry would never get a connection to a node that is far away.
-func (p *Pool) at(addr string) (*peerConn, error) {
+// await returns the address's connection. If that is broken, stalled or rotated, it
+// waits for a new one, or for the stalled one to resume.
+func (p *Pool) await(ctx context.Context, addr string) (*peerConn, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.ctx.Err() != nil {
-		return nil, wire.ErrClosed
-	}
-	before := p.byAddr[addr]
-	if before != nil && before.stands() {
-		return before, nil
-	}
-	c := &peerConn{dialled: make(chan struct{}), began: time.Now()}
-	p.byAddr[addr] = c
-	go func() {
-		defer close(c.dialled)
-		if before != nil {
-			before.hangUp()
+	for waited := (*dial)(nil); p.ctx.Err() == nil; {
+		var resumed <-chan struct{}
+		c := p.byAddr[addr]
+		if c != nil {
+			resumed = c.conn.Stalled()
 		}
-		if c.conn, c.peer, c.err = p.dial(addr); c.err != nil {
-			p.leave(c, addr)
+		switch {
+		case c.works() && (!c.rotated || time.Since(c.began) < rotateAfter):
+			return c, nil
+		case waited != nil && waited.err != nil:
+			return nil, waited.err
+		case waited != nil && waited != p.dials[addr] && c != nil:
+			return c, nil // it broke immediately, which its first call reports
+		case ctx.Err() != nil:
+			return nil, ctx.Err()
 		}
-	}()
-	return c, nil
+		waited = p.startDial(addr)
+		p.mu.Unlock()
+		select {
+		case <-waited.done:
+		case <-resumed:
+		case <-ctx.Done():
+		}
+		p.mu.Lock()
+	}
+	return nil, wire.ErrClosed
 }
 
-// stands reports whether the connection is still dialled, or has not ended.
-func (c *peerConn) stands() bool {
-	select {
-	case <-c.dialled:
-		return c.conn != nil && c.conn.Err() == nil
-	default:
-		return true
+// startDial returns the dial to wait for. The attempt to connect outlives its callers,
+// and overlaps with later ones: a busy node may take longer than dialTimeout to send
+// its hello. The lock is held.
+func (p *Pool) startDial(addr string) *dial {
+	if d := p.dials[addr]; d != nil {
+		return d
 	}
+	d, began := &dial{done: make(chan struct{})}, time.Now()
+	p.dials[addr] = d
+	p.running.Go(func() {
+		slow := time.AfterFunc(dialTimeout, func() {
+			p.dialFailed(addr, d, fmt.Errorf("no connection to %s within %v: %w", addr, dialTimeout, context.DeadlineExceeded))
+		})
+		conn, peer, err := p.connect(addr)
+		if slow.Stop(); err != nil {
+			p.dialFailed(addr, d, err)
+		} else if c := (&peerConn{conn: conn, peer: peer, began: began}); !p.adopt(addr, c) {
+			c.hangUp()
+		}
+	})
+	return d
 }
 
-// hangUp closes the connection, if one was made.
-func (c *peerConn) hangUp() {
-	if <-c.dialled; c.conn != nil {
-		_ = c.conn.Close() // it is broken, or not wanted any more
+// dialFailed reports err to the callers that wait for d, if any still do. They fall
+// back to a rotated connection.
+func (p *Pool) dialFailed(addr string, d *dial, err error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.dials[addr] != d {
+		return
 	}
+	if c := p.byAddr[addr]; c.works() {
+		c.began = time.Now()
+	} else if c != nil && c.conn.Err() != nil {
+		delete(p.byAddr, addr)
+	}
+	d.err = err
+	close(d.done)
+	delete(p.dials, addr)
+}
+
+// adopt makes c the address's connection, unless the present one is good.
+func (p *Pool) adopt(addr string, c *peerConn) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if d := p.dials[addr]; d != nil {
+		close(d.done)
+		delete(p.dials, addr)
+	}
+	old := p.byAddr[addr]
+	if p.ctx.Err() != nil || old.works() && !old.rotated {
+		return false
+	}
+	if p.byAddr[addr] = c; old != nil {
+		p.running.Go(func() { p.drain(old) })
+	}
+	return true
 }
 
 // leave takes one out that is of no use, so that nothing is kept of addresses at
@@ -161,15 +219,19 @@ func (p *Pool) leave(c *peerConn, addr string) {
 	}
 }
 
-// dialTimeout bounds one attempt to connect.
-const dialTimeout = 2 * time.Second
+const (
+	// dialTimeout is how long callers wait for a connection.
+	dialTimeout = 2 * time.Second
+	// connectTimeout limits one attempt to connect, with TLS and the hello.
+	connectTimeout = 10 * time.Second
+)
 
 // connConfig lets a caller notice within about two seconds that the other end
 // has vanished.
-var connConfig = wire.Config{PingInterval: 500 * time.Millisecond, PingTimeout: 2 * time.Second}
+var connConfig = wire.Config{PingInterval: 500 * time.Millisecond, StallTimeout: 2 * time.Second, PingTimeout: 30 * time.Second}
 
-func (p *Pool) dial(addr string) (*wire.Conn, wire.Hello, error) {
-	ctx, cancel := context.WithTimeout(p.ctx, dialTimeout)
+func (p *Pool) connect(addr string) (*wire.Conn, wire.Hello, error) {
+	ctx, cancel := context.WithTimeout(p.ctx, connectTimeout)
 	defer cancel()
 	nc, err := p.network.Dial(ctx, addr)
 	if err != nil {
@@ -208,17 +270,8 @@ const (
 func (p *Pool) Rotate(addr string, conn *wire.Conn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	c := p.byAddr[addr]
-	if c == nil || time.Since(c.began) < rotateAfter {
-		return
-	}
-	select {
-	case <-c.dialled:
-		if conn != nil && c.conn == conn && c.peer.Addr != addr {
-			delete(p.byAddr, addr)
-			p.draining.Go(func() { p.drain(c) })
-		}
-	default:
+	if c := p.byAddr[addr]; c != nil && c.conn == conn && c.peer.Addr != addr && time.Since(c.began) >= rotateAfter {
+		c.rotated = true
 	}
 }
 
@@ -262,5 +315,5 @@ func (p *Pool) Close() {
 	for _, c := range all {
 		c.hangUp()
 	}
-	p.draining.Wait()
+	p.running.Wait()
 }

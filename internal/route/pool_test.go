@@ -48,7 +48,7 @@ func TestWaitersShareAFailedDial(t *testing.T) {
 		if took := time.Since(start); took != dialTimeout || hole.dials != 1 {
 			t.Errorf("%d dials took %v, want one of %v", hole.dials, took, dialTimeout)
 		}
-		if len(p.byAddr) != 0 {
+		if len(p.byAddr)+len(p.dials) != 0 {
 			t.Errorf("%d Pool are kept of an address at which nobody answers", len(p.byAddr))
 		}
 	})
@@ -134,8 +134,7 @@ func TestMeetWithoutTheLock(t *testing.T) {
 	p := NewPool(&blackHole{}, noHello)
 	defer p.Close()
 	near, _ := wiretest.Pipe()
-	c := &peerConn{dialled: make(chan struct{}), conn: wire.NewConn(near, connConfig)}
-	close(c.dialled)
+	c := &peerConn{conn: wire.NewConn(near, connConfig)}
 	p.byAddr["a:1"] = c
 	p.meet = func(string, wire.Hello) *wire.Refused {
 		if !p.mu.TryLock() {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"example.com/tenure/internal/budget"
@@ -29,6 +30,9 @@ type Config struct {
 	// give or take a PingInterval; 0 is five seconds. It is counted in pings,
 	// so that a process which was itself stopped blames nobody for that time.
 	PingTimeout time.Duration
+	// StallTimeout is the silence after which the calling end fails its calls but
+	// keeps the connection; see [Conn.Stalled]. 0 is never.
+	StallTimeout time.Duration
 	// MaxInFlight is the most calls without an answer; 0 is 65536. The caller
 	// keeps it, the serving end cuts off who doesn't.
 	MaxInFlight int
@@ -68,6 +72,9 @@ type Conn struct {
 	calls  map[uint64]*call // by stream
 	stream uint64           // of the newest call
 	bytes  int              // payload of all calls
+
+	resumed  atomic.Pointer[chan struct{}] // nil unless stalled
+	silences silences
 }
 
 // A call is a request that waits for its answer. It is in the Conn's map until
@@ -88,6 +95,9 @@ type outcome struct {
 func NewConn(conn net.Conn, config Config) *Conn {
 	c := &Conn{calls: make(map[uint64]*call)}
 	c.spare.New = func() any { return &call{outcome: make(chan outcome, 1)} }
+	if config.StallTimeout > 0 {
+		c.onSilence = c.checkSilence
+	}
 	c.open(conn, config)
 	c.running.Go(c.write)
 	c.running.Go(c.read)
@@ -146,6 +156,8 @@ func (c *Conn) admit(size int) error {
 	switch {
 	case c.err != nil:
 		return c.err
+	case c.Stalled() != nil:
+		return ErrSilent
 	case len(c.calls) >= c.config.MaxInFlight:
 		return fmt.Errorf("%w: %d calls", ErrOverload, len(c.calls))
 	case c.bytes+size > c.config.MaxInFlightBytes:
@@ -164,15 +176,24 @@ func (c *Conn) abandon(call *call, stream uint64, cause error) outcome {
 		c.mu.Unlock()
 		return <-call.outcome // sent before the call left the map
 	}
-	c.forget(stream, call)
-	if call.at >= c.taken {
-		c.queue[call.at-c.taken+kindAt] = byte(kindVoid)
+	if !c.withdraw(stream, call) {
 		c.mu.Unlock()
 		return outcome{err: &NotSent{Err: cause}}
 	}
 	c.mu.Unlock()
 	c.send(frame{kind: kindCancel, stream: stream})
 	return outcome{err: &Broken{Err: cause}}
+}
+
+// withdraw forgets a call and voids its request, unless that may have been sent. The
+// lock is held.
+func (c *Conn) withdraw(stream uint64, call *call) (sent bool) {
+	c.forget(stream, call)
+	if call.at < c.taken {
+		return true
+	}
+	c.queue[call.at-c.taken+kindAt] = byte(kindVoid)
+	return false
 }
 
 // forget takes a call out of the books. The lock is held.
@@ -185,9 +206,11 @@ func (c *Conn) forget(stream uint64, call *call) {
 func (c *Conn) read() {
 	c.end(c.readFrames(MaxAnswer, c.receive))
 	c.failCalls()
+	c.resume()
 }
 
 func (c *Conn) receive(f frame) error {
+	c.resume()
 	switch f.kind {
 	case kindAnswer:
 		c.answer(f)

@@ -32,9 +32,11 @@ type link struct {
 
 	memory *budget.Account // of the serving end; nil has no bound
 
-	heard  atomic.Bool // something came since the last beat
-	silent int         // beats in a row that heard nothing; the beat's own
-	beat   *time.Timer
+	reading   atomic.Bool // the reader is in Read
+	heard     atomic.Bool // something came since the last beat
+	silent    int         // beats in a row that heard nothing; the beat's own
+	beat      *time.Timer
+	onSilence func(time.Duration) // if set, called at each beat with the current length of the silence
 }
 
 func (l *link) open(conn net.Conn, config Config) {
@@ -146,7 +148,7 @@ func (l *link) pong() {
 // readFrames hands on what comes, in frames with payloads of up to most bytes, until
 // that fails or receive does.
 func (l *link) readFrames(most int, receive func(frame) error) error {
-	frames := newFrameReader(l.conn, most, func() { l.heard.Store(true) }, l.memory)
+	frames := newFrameReader(l, most, func() { l.heard.Store(true) }, l.memory)
 	for {
 		f, err := frames.next()
 		if err == nil {
@@ -158,16 +160,30 @@ func (l *link) readFrames(most int, receive func(frame) error) error {
 	}
 }
 
+// Read reads from the connection.
+func (l *link) Read(p []byte) (int, error) {
+	l.reading.Store(true)
+	defer l.reading.Store(false)
+	return l.conn.Read(p)
+}
+
 // onBeat runs once a PingInterval.
 func (l *link) onBeat() {
-	if l.heard.Swap(false) {
+	heard := l.heard.Swap(false)
+	if heard || !l.reading.Load() { // a busy reader is not the peer's fault
 		l.silent = 0
 	} else {
 		l.silent++
-		if time.Duration(l.silent-1)*l.config.PingInterval >= l.config.PingTimeout {
-			l.end(fmt.Errorf("%w for %v", ErrSilent, l.config.PingTimeout))
-			return
-		}
+	}
+	silence := time.Duration(max(l.silent-1, 0)) * l.config.PingInterval
+	if silence >= l.config.PingTimeout {
+		l.end(fmt.Errorf("%w for %v", ErrSilent, l.config.PingTimeout))
+		return
+	}
+	if l.onSilence != nil {
+		l.onSilence(silence)
+	}
+	if !heard {
 		l.send(frame{kind: kindPing})
 	}
 	l.mu.Lock()

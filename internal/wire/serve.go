@@ -27,12 +27,13 @@ type Handler interface {
 type serving struct {
 	link
 	handler Handler
+	refused int // bytes of memory that were refused since the last pause; the reader's own
 
 	// Under the link's lock:
 	requests map[uint64]*Request // open ones by stream
 	waits    *budget.Account     // of the requests that may take long; see [Request.Linger]
+	others   *budget.Account     // see [Request.Demote]
 	bytes    int                 // payload of all of them
-	greedy   bool                // the newest request was refused for the memory that it takes
 }
 
 // Serve answers the calls of a connection whose hellos have been exchanged,
@@ -47,6 +48,8 @@ func Serve(ctx context.Context, conn net.Conn, config Config, handler Handler) e
 	defer s.memory.Close()
 	s.waits = config.Memory.Open()
 	defer s.waits.Close()
+	s.others = config.Memory.Open()
+	defer s.others.Close()
 	s.open(conn, config)
 	written := make(chan struct{})
 	go func() {
@@ -108,6 +111,8 @@ func (s *serving) request(f frame) error {
 	}
 	if f.refused == nil {
 		f.refused = r.Spend(requestMemory + r.size)
+	} else {
+		s.refused += refusedPerPause // it was too large to keep
 	}
 	if f.refused != nil {
 		r.Reply(AppendFailure(nil, &tenure.UnavailableError{Reason: f.refused.Error()}))
@@ -115,16 +120,20 @@ func (s *serving) request(f frame) error {
 		s.handler.Handle(r)
 	}
 	r.Payload = nil // the buffer behind it is about to be used again
-	if f.refused != nil || s.greedy {
-		s.greedy = false
+	if s.refused >= refusedPerPause {
+		s.refused = 0
 		time.Sleep(refusedPause)
 	}
 	return nil
 }
 
-// refusedPause is how long nothing is read from whoever was refused for asking
-// too much. Else a flood of requests would take the processor from all others.
-const refusedPause = 10 * time.Millisecond
+// A connection is not read for refusedPause after refusedPerPause bytes of its requests
+// were refused, so that a flood cannot take the CPU from other clients. A pause after
+// every refusal would queue a client's renewals for seconds behind its retrying waiters.
+const (
+	refusedPause    = 10 * time.Millisecond
+	refusedPerPause = 256 * requestMemory
+)
 
 // requestMemory is what a request takes besides its payload.
 const requestMemory = 1 << 10
@@ -139,27 +148,36 @@ func (r *Request) Spend(bytes int) error {
 		return nil
 	}
 	err := r.payer.Take(bytes)
-	if r.serving.greedy = err != nil; err == nil {
-		r.spent += bytes
+	if err != nil {
+		r.serving.refused += r.spent + bytes
+		return err
 	}
-	return err
+	r.spent += bytes
+	return nil
 }
 
 // Linger has the request pay from what a client has for those that may take long,
 // and not from what it has for the others: however many wait, a renewal finds
 // memory. It is called by Handle. The error is as Spend's.
-func (r *Request) Linger() error {
+func (r *Request) Linger() error { return r.moveTo(r.serving.waits) }
+
+// Demote is Linger for short requests that no lease depends on, such as reads. They
+// have a third account, so that they use neither the renewals' memory nor the
+// waiters'. It does nothing after Linger.
+func (r *Request) Demote() error { return r.moveTo(r.serving.others) }
+
+func (r *Request) moveTo(payer *budget.Account) error {
 	r.serving.mu.Lock()
 	defer r.serving.mu.Unlock()
-	if r.state != requestOpen || r.payer == r.serving.waits {
+	if r.state != requestOpen || r.payer != r.serving.memory {
 		return nil
 	}
-	if err := r.serving.waits.Take(r.spent); err != nil {
-		r.serving.greedy = true
+	if err := payer.Take(r.spent); err != nil {
+		r.serving.refused += r.spent
 		return err
 	}
 	r.payer.Give(r.spent)
-	r.payer = r.serving.waits
+	r.payer = payer
 	return nil
 }
 

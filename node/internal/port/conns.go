@@ -39,12 +39,13 @@ type conn struct {
 	set *conns
 	// first was read already, to tell what the connection is for.
 	first []byte
+	http  bool // set before the HTTP server gets it
 
 	// Under the set's lock:
 	kind   kind
 	busy   bool      // a request is under way on it
 	asked  bool      // there was one
-	keeps  bool      // its client holds leases
+	holds  time.Time // until when its client holds a lease
 	used   uint64    // when that last changed
 	came   time.Time // when it got its place
 	stream *streams  // whose stream of Raft's it is, or nil
@@ -75,8 +76,8 @@ func (s *conns) add(c net.Conn) *conn {
 
 // enter gives c a place among those of its kind. If all of them are taken, an
 // HTTP or client connection without a request under way loses its own: one that
-// never had any, or else the one that was not in use for the longest time, and
-// last of all one whose client holds leases. So whoever only keeps connections
+// never had any, or else the one that was not in use for the longest time. A holder
+// loses its slot only if all newcomers' slots are taken by holders too. So whoever only keeps connections
 // open can't keep out a client that lost its own and has leases to renew. If there
 // is none, enter returns false.
 //
@@ -98,7 +99,7 @@ func (s *conns) enter(c *conn, as kind, places int) bool {
 				idle = other
 			}
 		}
-		if idle == nil || idle.keeps && fresh {
+		if idle == nil || idle.keeps() && fresh {
 			s.mu.Unlock()
 			return false
 		}
@@ -126,8 +127,14 @@ func (s *conns) enter(c *conn, as kind, places int) bool {
 // yields says whether c may have to make room for another one of its kind. The
 // set's lock is held.
 func (c *conn) yields() bool {
-	return c.kind != ofNode && (!c.busy || c.kind == ofNewcomer && !c.keeps)
+	if c.keeps() {
+		return c.kind == ofNewcomer && !c.busy
+	}
+	return c.kind != ofNode && (!c.busy || c.kind == ofNewcomer)
 }
+
+// keeps reports whether the client holds a lease. The set's lock is held.
+func (c *conn) keeps() bool { return !c.holds.IsZero() && time.Until(c.holds) > 0 }
 
 // askTime is how long a client has to ask for something, or to show that it holds
 // leases, before it may have to make room.
@@ -135,13 +142,13 @@ const askTime = 500 * time.Millisecond
 
 // fresh says whether c is to be left that time. The set's lock is held.
 func (c *conn) fresh() bool {
-	return (c.kind == ofClient || c.kind == ofNewcomer) && !c.asked && !c.keeps && time.Since(c.came) < askTime
+	return (c.kind == ofClient || c.kind == ofNewcomer) && !c.asked && !c.keeps() && time.Since(c.came) < askTime
 }
 
 // idler says which of two connections makes room first. The set's lock is held.
 func (c *conn) idler(than *conn) bool {
-	if c.keeps != than.keeps {
-		return than.keeps
+	if keeps := than.keeps(); c.keeps() != keeps {
+		return keeps
 	}
 	if c.asked != than.asked {
 		return than.asked
@@ -160,11 +167,25 @@ func (s *conns) use(c *conn, busy bool) {
 	}
 }
 
-// keep notes whether the client of c holds leases.
-func (s *conns) keep(c *conn, keeps bool) {
+// keep notes that the client of c holds a lease for the given time. A newcomer then swaps
+// slots with a client that holds none, so that waiters cannot leave holders only the
+// newcomers' slots.
+func (s *conns) keep(c *conn, ttl time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	c.keeps = keeps
+	kept := c.keeps()
+	if until := time.Now().Add(ttl); until.After(c.holds) {
+		c.holds = until
+	}
+	if _, open := s.open[c]; kept || !open || c.kind != ofNewcomer {
+		return
+	}
+	for other := range s.open {
+		if other.kind == ofClient && !other.keeps() {
+			c.kind, other.kind = ofClient, ofNewcomer
+			return
+		}
+	}
 }
 
 // leave takes c out of the set, if it is still in. The lock is held.
@@ -240,7 +261,7 @@ const (
 
 // Write writes all of p, unless an HTTP client does not take it in time.
 func (c *conn) Write(p []byte) (written int, err error) {
-	if c.kind != ofHTTP {
+	if !c.http {
 		return c.Conn.Write(p)
 	}
 	for more := true; more && err == nil; more = written < len(p) {

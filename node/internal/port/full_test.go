@@ -3,6 +3,9 @@ package port
 import (
 	"context"
 	"net"
+	"runtime"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -26,8 +29,12 @@ func newFullPort(t *testing.T) *fullPort {
 	p = open(t, Config{Network: f.network, Listen: "n1:7400", Self: self("n1"), MaxClients: places, Serve: func(conn net.Conn, _ wire.Hello) {
 		<-opened
 		_ = wire.Serve(context.Background(), conn, wire.Config{Busy: func(busy bool) { p.Use(conn, busy) }}, handlerFunc(func(r *wire.Request) {
-			p.Keep(conn, string(r.Payload) == "renew")
-			r.Reply(nil)
+			if string(r.Payload) == "renew" {
+				p.Keep(conn, time.Hour)
+			}
+			if string(r.Payload) != "wait" {
+				r.Reply(nil)
+			}
 		}))
 	}})
 	close(opened)
@@ -87,4 +94,71 @@ func TestSilentClientBesideHolders(t *testing.T) {
 			}
 		}
 	})
+}
+
+// A holder is idle between two renewals, and keeps its slot until its lease has expired.
+func TestIdleHolderKeepsItsSlot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFullPort(t)
+		holder := f.dial()
+		f.ask(holder, "renew")
+		crowd := func() {
+			for range 20 {
+				c := f.dial()
+				go c.Call(context.Background(), 1, 0, []byte("wait"))
+				time.Sleep(askTime)
+			}
+		}
+		if crowd(); holder.Err() != nil {
+			t.Fatalf("waiters evicted a holder: %v", holder.Err())
+		}
+		time.Sleep(time.Hour)
+		if crowd(); holder.Err() == nil {
+			t.Error("an idle client keeps its slot after its lease has expired")
+		}
+	})
+}
+
+// endless accepts connections immediately, as a listener with a full backlog does.
+type endless struct {
+	wire.Network
+	net.Listener
+	left       int
+	open, peak atomic.Int32
+	drained    chan struct{}
+}
+
+func (e *endless) Listen(addr string) (_ net.Listener, err error) {
+	e.Listener, err = e.Network.Listen(addr)
+	return e, err
+}
+
+func (e *endless) Accept() (net.Conn, error) {
+	if e.left--; e.left == 0 {
+		close(e.drained)
+	}
+	if e.left <= 0 {
+		return e.Listener.Accept()
+	}
+	e.peak.Store(max(e.peak.Load(), e.open.Add(1)))
+	c, _ := net.Pipe()
+	return countedConn{c, sync.OnceFunc(func() { e.open.Add(-1) })}, nil
+}
+
+type countedConn struct {
+	net.Conn
+	closed func()
+}
+
+func (c countedConn) Close() error { c.closed(); return c.Conn.Close() }
+
+func TestAcceptDoesNotOutrunGreetings(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	const greetings = 16
+	network := &endless{Network: wiretest.NewNet().Host("n1"), left: 2000, drained: make(chan struct{})}
+	open(t, Config{Network: network, Listen: "n1:7400", Self: self("n1"), MaxGreetings: greetings})
+	<-network.drained
+	if peak := network.peak.Load(); peak > 2*greetings {
+		t.Errorf("%d connections were open, with a limit of %d greetings", peak, greetings)
+	}
 }

@@ -127,7 +127,7 @@ func Open(config Config) (*Port, error) {
 		listener:  listener,
 		advertise: address(config.Advertise),
 		closed:    make(chan struct{}),
-		greetings: greetings{most: config.MaxGreetings},
+		greetings: greetings{most: config.MaxGreetings, unsorted: make(chan struct{}, config.MaxGreetings/4+1)},
 		conns:     conns{full: fmt.Sprintf("all %d client connections of this node are busy: try another node, or later", config.MaxClients)},
 	}
 	if p.advertise == "" {
@@ -183,6 +183,7 @@ func (p *Port) accept() {
 		if err == nil {
 			pause = shortest
 			if c := p.conns.add(nc); c != nil {
+				p.greetings.unsorted <- struct{}{}
 				p.running.Go(func() { p.sort(c) })
 			}
 			continue
@@ -202,6 +203,7 @@ func (p *Port) accept() {
 // like everything else that is unknown.
 func (p *Port) sort(c *conn) {
 	p.greetings.enter(c)
+	<-p.greetings.unsorted
 	defer p.greetings.leave(c)
 	if err := c.SetDeadline(time.Now().Add(p.config.GreetingTime)); err != nil {
 		_ = c.Close()
@@ -234,6 +236,7 @@ func (p *Port) giveHTTP(c *conn) {
 		_ = c.Close()
 		return
 	}
+	c.http = true
 	p.web.give(c, p.config.GreetingTime)
 }
 
@@ -265,11 +268,11 @@ func (p *Port) Use(c net.Conn, busy bool) {
 	}
 }
 
-// Keep is told by who serves a connection whether its client holds leases. It is the
-// last to make room while it does.
-func (p *Port) Keep(c net.Conn, keeps bool) {
+// Keep reports that the connection's client holds a lease for the given time. Until
+// then, only another holder can take its connection slot.
+func (p *Port) Keep(c net.Conn, ttl time.Duration) {
 	if c, ok := c.(*conn); ok {
-		p.conns.keep(c, keeps)
+		p.conns.keep(c, ttl)
 	}
 }
 
@@ -346,6 +349,9 @@ func (p *Port) judge(self, peer wire.Hello, streams *streams, c *conn) *wire.Ref
 // those who say nothing can't keep out those who do.
 type greetings struct {
 	most int
+	// unsorted has a token for each accepted connection whose goroutine has not entered
+	// it yet. Without this limit, a node that is short of CPU runs out of files.
+	unsorted chan struct{}
 
 	mu    sync.Mutex
 	order []*conn

@@ -274,7 +274,7 @@ func TestIdleClientsMakeRoom(t *testing.T) {
 			config := wire.Config{Busy: func(busy bool) { p.Use(conn, busy) }}
 			_ = wire.Serve(context.Background(), conn, config, handlerFunc(func(r *wire.Request) {
 				if string(r.Payload) == "renew" {
-					p.Keep(conn, true)
+					p.Keep(conn, time.Hour)
 				}
 				if string(r.Payload) != "wait" {
 					r.Reply(r.Payload)
@@ -354,6 +354,14 @@ func TestIdleClientsMakeRoom(t *testing.T) {
 			wait(keeper)
 		}
 		time.Sleep(askTime)
+		for range places { // each takes over the slot of a waiter
+			keeper, err := dial()
+			if err != nil || ask(keeper, "renew") != nil {
+				t.Fatalf("waiters keep out a holder: %v", err)
+			}
+			wait(keeper)
+			time.Sleep(askTime)
+		}
 		refused("hold leases")
 		if err := keepers[0].Err(); err != nil {
 			t.Errorf("one that holds leases made room: %v", err)
