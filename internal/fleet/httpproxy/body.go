@@ -8,6 +8,7 @@ import (
 	"mime/multipart"
 	"net/http"
 	"reflect"
+	"slices"
 	"strings"
 )
 
@@ -96,16 +97,17 @@ func (x *Exchange) prepareBody() (*outBody, error) {
 		source, head = r.Body, nil
 	}
 	direct := fromServer(reflect.TypeOf(source))
+	body := clientBody{source, &x.deadlines.read}
 	parsed := len(r.PostForm) > 0 || r.MultipartForm != nil
 	var err error
 	switch {
 	case parsed || r.ContentLength == 0 || !direct && r.ContentLength >= 0: // ContentLength may no longer be true; HTTP/2 has no NoBody
-		head, err = readAhead(head, source)
+		head, err = readAhead(head, body)
 	case r.ContentLength > 0 && r.ContentLength <= smallBody && head == nil && r.Header["Expect"] == nil:
 		// One read usually returns all of it, and the request then takes one write.
 		head = make([]byte, r.ContentLength)
 		var n int
-		n, err = source.Read(head)
+		n, err = body.Read(head)
 		if head = head[:n]; err == nil && int64(n) == r.ContentLength && r.Trailer == nil {
 			err = io.EOF
 		}
@@ -116,7 +118,7 @@ func (x *Exchange) prepareBody() (*outBody, error) {
 	}
 	switch {
 	case err == nil:
-		b.stream = &replay{rest: source}
+		b.stream = &replay{rest: body}
 		b.stream.kept.Write(head)
 		if !direct {
 			b.length = -1
@@ -134,11 +136,16 @@ func (x *Exchange) prepareBody() (*outBody, error) {
 	return b, nil
 }
 
-// readAhead appends to head until it has mostKept bytes, or returns an error such as io.EOF.
-func readAhead(head []byte, source io.Reader) ([]byte, error) {
-	buf := bytes.NewBuffer(head)
-	_, err := io.CopyN(buf, source, int64(mostKept-len(head)))
-	return buf.Bytes(), err
+// readAhead appends to head until it has mostKept bytes, or returns an error such as
+// io.EOF. It stops early for a slow client, whose time only the owner can limit.
+func readAhead(head []byte, body clientBody) (_ []byte, err error) {
+	for err == nil && len(head) < mostKept && !body.deadline.isLifted() {
+		head = slices.Grow(head, bytes.MinRead)
+		var n int
+		n, err = body.Read(head[len(head):min(cap(head), mostKept)])
+		head = head[:len(head)+n]
+	}
+	return head, err
 }
 
 // bodyError describes a failure to read the client's body.

@@ -30,6 +30,8 @@ type attempt struct {
 	ctx    context.Context
 	cancel context.CancelFunc
 
+	otherVersion bool // the peer runs another version of this program
+
 	conn     atomic.Pointer[conn]  // nil until a managed transport has one
 	sent     atomic.Bool           // at least the headers may have reached the peer
 	refused  atomic.Pointer[error] // why gotConn stopped the request before it was sent
@@ -47,6 +49,11 @@ type attemptKey struct{}
 // Forward sends the request to a replica. If the error is nil, it has relayed the
 // response; otherwise it has written nothing. It gives up when gone is cancelled.
 func (x *Exchange) Forward(gone context.Context, to Target) (link.Outcome, error) {
+	if x.deadlines == nil {
+		x.deadlines = newDeadlines(x.w, x.r)
+	}
+	x.deadlines.begin()
+	defer x.deadlines.end()
 	if x.body == nil {
 		var err error
 		if x.body, err = x.prepareBody(); err != nil {
@@ -54,6 +61,7 @@ func (x *Exchange) Forward(gone context.Context, to Target) (link.Outcome, error
 		}
 	}
 	a := &attempt{Exchange: x, peer: x.proxy.peer(to, time.Now()), host: x.r.Host, admit: func() {}}
+	a.otherVersion = to.Version != x.proxy.Version && !x.proxy.Gateway
 	a.ctx, a.cancel = context.WithCancel(x.r.Context())
 	defer a.cancel()
 	defer context.AfterFunc(gone, a.cancel)() // a frozen owner accepts the request and never responds
@@ -108,6 +116,9 @@ func (a *attempt) run() (link.Outcome, error) {
 		return link.Unknown, err
 	}
 	switch {
+	case !undone && a.unrouted(response, got):
+		// Not NotExecuted: middleware may have removed the receipt of a handler that ran.
+		return link.Unknown, fmt.Errorf("the response with status %d did not come from Fleet.Handle; the replica may run a version without this route", response.StatusCode)
 	case !undone:
 		return a.relay(response, got)
 	case response.StatusCode == http.StatusForbidden:
@@ -150,7 +161,7 @@ func (a *attempt) limitAfterDrain() (release func()) {
 		a.cutOff = true
 		a.cancel()
 		if a.body.stream != nil && a.body.stream.result() == nil { // RoundTrip waits for a blocked Read
-			_ = http.NewResponseController(a.w).SetReadDeadline(time.Now())
+			a.deadlines.read.interrupt()
 		}
 	})
 	return func() { stop(); close(responded) }

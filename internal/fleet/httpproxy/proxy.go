@@ -52,6 +52,7 @@ type Proxy struct {
 	Transport http.RoundTripper
 	Replica   string
 	Addr      string
+	Version   string
 	Gateway   bool // the process serves no tenants, so its middleware differs from an owner's
 	Patience  time.Duration
 	TTL       time.Duration
@@ -63,8 +64,9 @@ type Proxy struct {
 
 // A Target is a replica as its member key describes it.
 type Target struct {
-	Addr   string
-	Advert link.Advert
+	Addr    string
+	Advert  link.Advert
+	Version string
 }
 
 // peer returns the state for one process. Processes never share connections,

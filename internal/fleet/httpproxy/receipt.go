@@ -17,6 +17,7 @@ import (
 type receipt struct {
 	proof, replica string
 	buffered       bool     // "buffered": the handler has returned
+	outside        bool     // "outside": the request did not reach Handle
 	length         bool     // "length": the handler set Content-Length itself
 	sum            string   // "sum=STATUS:LENGTH:CRC", if the envelope asked for it
 	unset          []string // "unset=NAME": a header that the handler removed
@@ -30,6 +31,9 @@ func (r receipt) String() string {
 	b.WriteString(r.replica)
 	if r.buffered {
 		b.WriteString(" buffered")
+	}
+	if r.outside {
+		b.WriteString(" outside")
 	}
 	if r.length {
 		b.WriteString(" length")
@@ -51,6 +55,8 @@ func parseReceipt(h http.Header) (r receipt) {
 		switch name, value, _ := strings.Cut(word, "="); name {
 		case "buffered":
 			r.buffered = true
+		case "outside":
+			r.outside = true
 		case "length":
 			r.length = true
 		case "sum":

@@ -26,7 +26,8 @@ type Exchange struct {
 	tenantFunc func(*http.Request) string
 	origin     origin
 	recorder   recorder
-	body       *outBody // nil until the first attempt to forward
+	body       *outBody   // nil until the first attempt to forward
+	deadlines  *deadlines // likewise
 	response   Response
 }
 
@@ -142,7 +143,9 @@ func (p *Proxy) Wrap(next http.Handler) http.Handler {
 		if encodings := r.Header["Accept-Encoding"]; encodings != nil {
 			restored.Header["Accept-Encoding"] = encodings
 		}
-		w.Header().Set(headerReceipt, p.receipt().String())
+		bypassed := p.receipt()
+		bypassed.outside = true // Handle replaces it
+		w.Header().Set(headerReceipt, bypassed.String())
 		next.ServeHTTP(w, restored)
 	})
 }
@@ -256,7 +259,9 @@ func (x *Exchange) NoContent() {
 // identify adds a receipt to a response that no handler wrote.
 func (x *Exchange) identify() {
 	if x.origin.present && !x.response.streams {
-		x.w.Header().Set(headerReceipt, x.proxy.receipt().String())
+		r := x.proxy.receipt()
+		r.buffered = true
+		x.w.Header().Set(headerReceipt, r.String())
 	}
 }
 

@@ -44,6 +44,7 @@ func (a *attempt) relay(response *http.Response, got receipt) (link.Outcome, err
 			return link.Done, errRewritten
 		}
 	}
+	a.deadlines.write.waitFor(true)
 	a.writeHeader(response, got, declared)
 	if buf.Len() > 0 {
 		_, _ = buf.WriteTo(a.w) // a client that has gone needs no response
@@ -51,6 +52,7 @@ func (a *attempt) relay(response *http.Response, got receipt) (link.Outcome, err
 	if !complete {
 		buf.Grow(copySize)
 		if err := a.stream(response, buf.AvailableBuffer()[:copySize]); err != nil {
+			a.deadlines.end()
 			abort(a.w)
 		}
 	}
@@ -96,12 +98,14 @@ func (a *attempt) writeHeader(response *http.Response, got receipt, trailers []s
 func (a *attempt) stream(response *http.Response, buf []byte) error {
 	control := http.NewResponseController(a.w)
 	if response.ContentLength < 0 {
-		defer a.stopAfterDrain(func() { _ = control.SetWriteDeadline(time.Now()) })()
+		defer a.stopAfterDrain(a.deadlines.write.interrupt)()
 		_ = control.Flush()
 	}
 	a.admit() // a full-duplex handler may respond before it reads
 	for {
+		a.deadlines.write.waitFor(false)
 		n, err := response.Body.Read(buf)
+		a.deadlines.write.waitFor(true)
 		if n > 0 {
 			if _, err := a.w.Write(buf[:n]); err != nil {
 				return err
@@ -145,6 +149,7 @@ func (a *attempt) tunnel(response *http.Response) (link.Outcome, error) {
 	if !ok || upgradeOf(a.r.Header) == "" {
 		return link.Done, &StatusError{http.StatusBadGateway, "cannot forward the protocol switch: the request and the response need Connection and Upgrade headers"}
 	}
+	a.deadlines.end() // before Hijack clears them
 	client, buffered, err := http.NewResponseController(a.w).Hijack()
 	if err != nil {
 		return link.Done, &StatusError{http.StatusBadGateway, "cannot forward the protocol switch: " + err.Error()}

@@ -52,6 +52,7 @@ func (x *Exchange) Serve(ctx context.Context, lease Gate, serve func(http.Respon
 // lease after Serve.
 func (x *Exchange) Commit() {
 	if a := &x.response; a.inner != nil {
+		defer a.setTrailers(a.rewindHeader())
 		a.closeIfSpoiled()
 		x.closeIfUnread()
 		a.sign(true)
@@ -119,6 +120,7 @@ type Response struct {
 	hijacked  bool
 	inner     http.ResponseWriter
 	before    http.Header // as middleware had set it
+	frozen    http.Header // see freezeHeader
 	lease     Gate
 	status    int
 	kept      bytes.Buffer
@@ -175,6 +177,7 @@ func (a *Response) WriteHeader(status int) {
 	case status < 200: // informational
 		a.inner.WriteHeader(status)
 	case a.status == 0:
+		a.freezeHeader()
 		a.status = status
 	}
 }
@@ -184,7 +187,7 @@ func (a *Response) Write(data []byte) (n int, err error) {
 	if a.dropped != nil {
 		return 0, a.dropped
 	}
-	if !a.streams && a.kept.Len()+len(data) <= mostKept {
+	if a.freezeHeader(); !a.streams && a.kept.Len()+len(data) <= mostKept {
 		return a.kept.Write(data)
 	}
 	err = a.send(func() (err error) {
@@ -202,6 +205,7 @@ func (a *Response) send(next func() error) error {
 	if err := cmp.Or(a.dropped, a.lease.AssertHeld()); err != nil {
 		return err
 	}
+	defer a.setTrailers(a.rewindHeader())
 	if !a.streams && (a.closes && a.reads && !a.read.Load() || a.isSpoiled()) {
 		a.inner.Header().Set("Connection", "close") // else the server first waits for the rest of the body
 	}

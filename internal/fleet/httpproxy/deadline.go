@@ -1,0 +1,118 @@
+package httpproxy
+
+import (
+	"io"
+	"net/http"
+	"sync"
+	"time"
+)
+
+// clientStall is the least time that one read from or write to a client may take once
+// its server's timeout has been lifted.
+const clientStall = time.Minute
+
+// A deadline replaces the forwarding server's ReadTimeout or WriteTimeout for one request.
+// The owner's server applies its own timeout to the hop, and only the handler there knows
+// whether to extend it. This end therefore limits only how long the client may stall.
+//
+// Requests that take less than a quarter of the timeout keep their deadline untouched.
+type deadline struct {
+	set     func(time.Time) error
+	timeout time.Duration // the server's; 0 makes all methods but interrupt do nothing
+
+	mu      sync.Mutex
+	timer   *time.Timer // nil outside an attempt
+	lifted  bool
+	blocked bool // on the client
+	done    bool // the body has ended; over HTTP/1, a read deadline would now cancel the request
+}
+
+// deadlines are those of the client's connection or stream.
+type deadlines struct{ read, write deadline }
+
+func newDeadlines(w http.ResponseWriter, r *http.Request) *deadlines {
+	d, control := new(deadlines), http.NewResponseController(w)
+	d.read.set, d.write.set = control.SetReadDeadline, control.SetWriteDeadline
+	if server, ok := r.Context().Value(http.ServerContextKey).(*http.Server); ok {
+		d.write.timeout = server.WriteTimeout
+		if hasBody(r) && r.ContentLength != 0 {
+			d.read.timeout = server.ReadTimeout
+		}
+	}
+	return d
+}
+
+func (d *deadlines) begin() { d.read.begin(); d.write.begin() }
+
+func (d *deadlines) end() { d.read.end(); d.write.end() }
+
+// begin starts an attempt to forward.
+func (d *deadline) begin() {
+	if d.timeout <= 0 {
+		return
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.timer = time.AfterFunc(d.timeout/4, func() { d.update(func() { d.lifted = d.timer != nil }) })
+}
+
+// end gives whatever follows the attempt the server's timeout again.
+func (d *deadline) end() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.lifted && !d.done {
+		_ = d.set(time.Now().Add(d.timeout))
+	}
+	d.stop()
+}
+
+// interrupt fails the current and all later operations.
+func (d *deadline) interrupt() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.stop()
+	_ = d.set(time.Now())
+}
+
+func (d *deadline) stop() {
+	if d.timer != nil {
+		d.timer.Stop()
+	}
+	d.timer, d.lifted, d.blocked = nil, false, false
+}
+
+// waitFor records whether the attempt is waiting for the client.
+func (d *deadline) waitFor(client bool) { d.update(func() { d.blocked = client }) }
+
+func (d *deadline) update(change func()) {
+	if d.timeout <= 0 {
+		return
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if change(); d.lifted && d.blocked {
+		_ = d.set(time.Now().Add(max(d.timeout, clientStall)))
+	} else if d.lifted {
+		_ = d.set(time.Time{})
+	}
+}
+
+func (d *deadline) isLifted() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.lifted
+}
+
+// A clientBody is a request body whose reads follow a deadline.
+type clientBody struct {
+	io.Reader
+	deadline *deadline
+}
+
+func (b clientBody) Read(p []byte) (int, error) {
+	d := b.deadline
+	d.waitFor(true)
+	n, err := b.Reader.Read(p)
+	d.update(func() { d.blocked, d.done = false, err != nil })
+	return n, err
+}

@@ -1,0 +1,33 @@
+package httpproxy
+
+import (
+	"net/http"
+	"strings"
+)
+
+// unrouted reports whether a response comes from an owner that lacks the request's route,
+// as during a rollout. Relaying it would make a temporary condition look final.
+//
+// Other responses that bypass Handle come from the owner's middleware, such as a rate
+// limiter or an idempotency cache, and are relayed. A catch-all route looks the same, so
+// an owner of another version may only refuse a request in that way.
+func (a *attempt) unrouted(response *http.Response, got receipt) bool {
+	if a.peer.advert == "" || a.proxy.Gateway && !isExact(a.r.Pattern) {
+		return false
+	}
+	bypassed := got.proof == "" || got.outside
+	switch response.StatusCode {
+	case http.StatusNotFound, http.StatusMethodNotAllowed:
+		// In 0.2.0, Wrap's receipt lacks "outside". Handle's differs unless it is for a stream.
+		return bypassed || !got.buffered && !got.length && response.ContentLength > 0
+	case http.StatusNotImplemented:
+		return bypassed
+	}
+	return bypassed && response.StatusCode < http.StatusBadRequest && a.otherVersion
+}
+
+// isExact reports whether a gateway's pattern names one route. Behind any other, the
+// owner decides which routes exist.
+func isExact(pattern string) bool {
+	return strings.Contains(pattern, " ") && !strings.HasSuffix(pattern, "/") && !strings.HasSuffix(pattern, "...}")
+}
