@@ -1,0 +1,281 @@
+package running
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"runtime"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+const patience = 5 * time.Second
+
+// call runs work in a slot.
+func call(ctx context.Context, l *Limiter, tenant string, work func()) (err error) {
+	s := l.TryAcquire(tenant)
+	if s == nil {
+		if s, err = l.Acquire(ctx, tenant, time.Now().Add(patience)); err != nil {
+			return err
+		}
+	}
+	defer s.Release()
+	work()
+	return nil
+}
+
+func wantEmpty(t *testing.T, l *Limiter) {
+	t.Helper()
+	time.Sleep(time.Minute)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.running.Len()+l.starting+l.waiting+len(l.tenants)+l.turns.Len() != 0 || l.control.active {
+		t.Errorf("left over: %d running, %d starting, %d waiting, %d tenants, %d turns, timer %t",
+			l.running.Len(), l.starting, l.waiting, len(l.tenants), l.turns.Len(), l.control.active)
+	}
+}
+
+func TestFixedLimit(t *testing.T) {
+	for _, c := range []struct{ limit, tenants, want int }{{1, 1, 1}, {1, 5, 1}, {7, 1, 4}, {7, 5, 7}, {100, 5, 100}} {
+		synctest.Test(t, func(t *testing.T) {
+			l := New(c.limit, time.Second)
+			var running atomic.Int32
+			var calls sync.WaitGroup
+			for i := range 200 {
+				calls.Go(func() {
+					err := call(t.Context(), l, fmt.Sprint(i%c.tenants), func() {
+						if running.Add(1) > int32(c.want) {
+							t.Errorf("%+v: too many calls run", c)
+						}
+						time.Sleep(time.Millisecond)
+						running.Add(-1)
+					})
+					if err != nil {
+						t.Error(err)
+					}
+				})
+			}
+			if synctest.Wait(); running.Load() != int32(c.want) {
+				t.Errorf("%+v: %d calls run", c, running.Load())
+			}
+			calls.Wait()
+			wantEmpty(t, l)
+		})
+	}
+}
+
+func TestOrder(t *testing.T) {
+	for _, c := range []struct {
+		shedding bool
+		want     []string
+	}{{false, []string{"a1", "b1", "c1", "a2", "a3"}}, {true, []string{"c1", "b1", "a3", "a2", "a1"}}} {
+		synctest.Test(t, func(t *testing.T) {
+			l := New(1, time.Second)
+			first := l.TryAcquire("x")
+			if c.shedding {
+				if _, err := l.Acquire(t.Context(), "x", time.Now()); err != ErrTimeout {
+					t.Errorf("got %v", err)
+				}
+			}
+			var order []string
+			for _, name := range []string{"a1", "a2", "a3", "b1", "c1"} {
+				go call(t.Context(), l, name[:1], func() { order = append(order, name) })
+				synctest.Wait()
+			}
+			first.Release()
+			first.Release()
+			if synctest.Wait(); !slices.Equal(order, c.want) {
+				t.Errorf("shedding=%t: got %v, want %v", c.shedding, order, c.want)
+			}
+			wantEmpty(t, l)
+		})
+	}
+}
+
+func TestQueueIsBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := New(1, time.Hour)
+		first := l.TryAcquire("hot")
+		var waiters []*Slot
+		fill := func(tenant func() string) int {
+			for {
+				s, err := l.enqueue(tenant())
+				if err != nil {
+					return len(waiters)
+				}
+				waiters = append(waiters, s)
+			}
+		}
+		if n := fill(func() string { return "hot" }); n != maxWaiting {
+			t.Errorf("%d calls of one tenant wait", n)
+		}
+		if n := fill(func() string { return fmt.Sprint(len(waiters)) }); n != 2*maxWaiting {
+			t.Errorf("%d calls wait", n)
+		}
+		if _, err := l.Acquire(t.Context(), "new", time.Now().Add(patience)); err != ErrQueueFull {
+			t.Errorf("got %v", err)
+		}
+		for _, s := range waiters {
+			l.giveUp(s)
+		}
+		first.Release()
+		wantEmpty(t, l)
+	})
+}
+
+// A slot that is granted during a cancellation goes to the next waiter.
+func TestCancelledWaitersDoNotRun(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := New(1, time.Second)
+		for range 100 {
+			first := l.TryAcquire("a")
+			ctx, cancel := context.WithCancel(t.Context())
+			var calls sync.WaitGroup
+			for range 10 {
+				calls.Go(func() {
+					if err := call(ctx, l, "a", func() { t.Error("a cancelled call ran") }); !errors.Is(err, context.Canceled) {
+						t.Errorf("got %v", err)
+					}
+				})
+			}
+			synctest.Wait()
+			cancel()
+			first.Release()
+			calls.Wait()
+		}
+		wantEmpty(t, l)
+	})
+}
+
+func TestLongCallsLoseTheirSlots(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := New(1, time.Second)
+		stream, began := l.TryAcquire("a"), time.Now()
+		next, err := l.Acquire(t.Context(), "a", began.Add(patience))
+		if waited := time.Since(began); err != nil || waited != time.Second {
+			t.Fatalf("after %v: %v", waited, err)
+		}
+		if stream.Release(); l.TryAcquire("b") != nil {
+			t.Error("a slot was released twice")
+		}
+		next.Release()
+		wantEmpty(t, l)
+	})
+}
+
+// Clients offer twice the capacity, and wait for 1 s.
+func TestOverloadCompletesItsCapacity(t *testing.T) {
+	for _, tenants := range []int{4, 4000} {
+		synctest.Test(t, func(t *testing.T) {
+			const limit, work, capacity = 4, 20 * time.Millisecond, 2000 // in 10 s
+			l := New(limit, time.Second)
+			var completed atomic.Int32
+			var calls sync.WaitGroup
+			for i := range 2 * capacity {
+				calls.Go(func() {
+					ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+					defer cancel()
+					if call(ctx, l, fmt.Sprint(i%tenants), func() { time.Sleep(work) }) == nil && ctx.Err() == nil {
+						completed.Add(1)
+					}
+				})
+				time.Sleep(work / limit / 2)
+			}
+			if calls.Wait(); completed.Load() < capacity*9/10 {
+				t.Errorf("%d tenants: %d calls completed in time, with a capacity of %d", tenants, completed.Load(), capacity)
+			}
+			wantEmpty(t, l)
+		})
+	}
+}
+
+func TestAdapt(t *testing.T) {
+	const ms = time.Millisecond
+	for name, c := range map[string]struct {
+		waiting int
+		cost    time.Duration
+		sample  sample
+		want    int
+	}{
+		"calls only wait":      {1000, 20 * time.Microsecond, sample{elapsed: 10 * ms, cpu: 2 * ms, finished: 100}, 500},
+		"few wait":             {5, 20 * time.Microsecond, sample{elapsed: 10 * ms, cpu: 2 * ms, finished: 100}, 105},
+		"calls compute later":  {1000, 5 * ms, sample{elapsed: 10 * ms}, 102},
+		"calls turn expensive": {1000, leastCost, sample{elapsed: 10 * ms, cpu: 4 * ms, finished: 2}, 103},
+		"saturated":            {1000, 5 * ms, sample{delay: 30 * ms, elapsed: 40 * ms, cpu: 40 * ms, finished: 8}, 101},
+		"congested":            {1000, 5 * ms, sample{delay: 200 * ms, ahead: 40, elapsed: 210 * ms, cpu: 210 * ms, finished: 42}, 70},
+		"congested, none ends": {1000, 5 * ms, sample{delay: 500 * ms, elapsed: 510 * ms, cpu: 510 * ms}, 55},
+	} {
+		l := &Limiter{cpus: 1, limit: 100, waiting: c.waiting, control: controller{cost: c.cost}}
+		for range 100 {
+			l.running.PushBack(nil)
+		}
+		if got := l.adapt(c.sample); got != c.want {
+			t.Errorf("%s: the limit goes from 100 to %d, want %d", name, got, c.want)
+		}
+	}
+}
+
+func TestAutoDoesNotThrottleWaitingCalls(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const clients, rounds, wait = 2000, 30, 100 * time.Millisecond
+		l, end := New(Auto, time.Second), time.Now().Add(rounds*wait)
+		var completed atomic.Int32
+		var calls sync.WaitGroup
+		for range clients {
+			calls.Go(func() {
+				for call(t.Context(), l, "a", func() { time.Sleep(wait) }) == nil && !time.Now().After(end) {
+					completed.Add(1)
+				}
+			})
+		}
+		if calls.Wait(); completed.Load() < clients*rounds*9/10 {
+			t.Errorf("%d calls completed, and %d would without a limit", completed.Load(), clients*rounds)
+		}
+		wantEmpty(t, l)
+	})
+}
+
+// It counts the calls that compute while another goroutine waits for the CPU.
+func TestRunQueueStaysShort(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	for _, c := range []struct {
+		limit int
+		read  time.Duration // before it computes
+	}{{32, 0}, {32, 30 * time.Millisecond}, {Auto, 0}} {
+		const calls = 200
+		l := New(c.limit, time.Minute)
+		var computed, returned atomic.Int32
+		for i := range calls {
+			go func() {
+				defer returned.Add(1)
+				_ = call(t.Context(), l, fmt.Sprint(i%4), func() { // a loaded machine may cause ErrTimeout
+					time.Sleep(c.read)
+					for began := time.Now(); time.Since(began) < time.Millisecond; {
+					}
+					computed.Add(1)
+				})
+			}()
+		}
+		var most int32
+		for returned.Load() < calls {
+			before := computed.Load()
+			runtime.Gosched()
+			most = max(most, computed.Load()-before)
+		}
+		if most > 64 {
+			t.Errorf("%+v: %d of %d calls computed in one turn", c, most, calls)
+		}
+	}
+}
+
+func BenchmarkUncontended(b *testing.B) {
+	l := New(Auto, time.Second)
+	b.ReportAllocs()
+	for b.Loop() {
+		l.TryAcquire("a").Release()
+	}
+}
