@@ -28,7 +28,8 @@ type controller struct {
 // A sample describes the time since the previous one.
 type sample struct {
 	delay    time.Duration // of a goroutine at the end of the run queue
-	ahead    int           // calls that finished during that delay
+	running  int           // calls at the start of that delay
+	ahead    int           // calls that finished during it
 	finished int
 	elapsed  time.Duration
 	cpu      time.Duration
@@ -45,7 +46,7 @@ func (l *Limiter) startControl() {
 func (l *Limiter) tick() {
 	c := &l.control
 	l.mu.Lock()
-	before := c.finished
+	before, running := c.finished, l.running.Len()
 	l.mu.Unlock()
 	yielded := time.Now()
 	runtime.Gosched()
@@ -53,7 +54,7 @@ func (l *Limiter) tick() {
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	s := sample{delay: now.Sub(yielded), ahead: c.finished - before, elapsed: now.Sub(c.sampled), cpu: cpu - c.cpu}
+	s := sample{delay: now.Sub(yielded), running: running, ahead: c.finished - before, elapsed: now.Sub(c.sampled), cpu: cpu - c.cpu}
 	if s.delay <= maxDelay && l.waiting > 0 {
 		l.releaseStreams(now)
 	}
@@ -89,7 +90,7 @@ func (l *Limiter) adapt(s sample) int {
 	switch {
 	case s.delay > maxDelay:
 		runnable := max(s.ahead, l.cpus*int(s.delay/interval))
-		return min(l.limit, running) - int(float64(runnable)*(1-float64(maxDelay)/float64(s.delay)))
+		return min(l.limit, max(running, s.running)) - int(float64(runnable)*(1-float64(maxDelay)/float64(s.delay)))
 	case l.waiting > 0 && running+l.waiting > l.limit:
 		idle := min(s.elapsed, 2*interval)*time.Duration(l.cpus) - s.cpu
 		return min(l.limit+max(int(idle/c.cost), 1), running+l.waiting)

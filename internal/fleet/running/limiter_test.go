@@ -207,6 +207,7 @@ func TestAdapt(t *testing.T) {
 		"calls turn expensive": {1000, leastCost, sample{elapsed: 10 * ms, cpu: 4 * ms, finished: 2}, 103},
 		"saturated":            {1000, 5 * ms, sample{delay: 30 * ms, elapsed: 40 * ms, cpu: 40 * ms, finished: 8}, 101},
 		"congested":            {1000, 5 * ms, sample{delay: 200 * ms, ahead: 40, elapsed: 210 * ms, cpu: 210 * ms, finished: 42}, 70},
+		"a burst has ended":    {0, leastCost, sample{delay: 100 * ms, running: 100, ahead: 100, elapsed: 110 * ms, finished: 100}, 50},
 		"congested, none ends": {1000, 5 * ms, sample{delay: 500 * ms, elapsed: 510 * ms, cpu: 510 * ms}, 55},
 	} {
 		l := &Limiter{cpus: 1, limit: 100, waiting: c.waiting, control: controller{cost: c.cost}}
