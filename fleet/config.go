@@ -101,6 +101,13 @@ type Config[T any] struct {
 	// MaxClosing limits the concurrent calls of Close in the same way. With 0 the limit
 	// is 64, and rises up to 1,024 while calls take less than 20% of Patience.
 	MaxClosing int
+	// MaxRunning limits the requests that run concurrently on this replica, so that
+	// CPU-bound handlers cannot delay Raft and lease renewals. One tenant gets half of
+	// a fixed limit. Other requests wait for up to Patience, and then fail with
+	// [tenure.ErrUnavailable] without having run. Nested calls and streams do not count,
+	// nor, while the CPU has time, do calls older than 20% of Patience. 0 is no limit;
+	// [AutoRunning] adapts it.
+	MaxRunning int
 	// Quiet is how long the fleet has to have been the same before tenants are
 	// moved for balance, and how long one that has moved stays. 0 is
 	// DefaultQuiet.
@@ -145,7 +152,7 @@ func (c Config[T]) validate() (Config[T], error) {
 		return c, &tenure.InvalidError{Field: "patience", Value: fmt.Sprint(least), Bound: "a positive duration, as the open timeout and quiet"}
 	}
 	c.MaxOpening = cmp.Or(c.MaxOpening, DefaultMaxOpening)
-	if err := cmp.Or(validateLimit("max_opening", c.MaxOpening), validateLimit("max_closing", c.MaxClosing)); err != nil {
+	if err := cmp.Or(validateLimit("max_opening", c.MaxOpening), validateLimit("max_closing", c.MaxClosing), validateMaxRunning(c.MaxRunning)); err != nil {
 		return c, err
 	}
 	if c.Close == nil {

@@ -13,6 +13,7 @@ import (
 	"example.com/tenure/holder"
 	"example.com/tenure/internal/fleet/local"
 	"example.com/tenure/internal/fleet/planner"
+	"example.com/tenure/internal/fleet/running"
 	"example.com/tenure/internal/fleet/state"
 	"example.com/tenure/internal/fleet/stats"
 	"example.com/tenure/internal/fleet/task"
@@ -39,6 +40,7 @@ type Fleet[T any] struct {
 	work         *task.Group
 	planner      *planner.Planner
 	tenants      *local.Tenants[T]
+	limiter      *running.Limiter // nil without MaxRunning
 
 	mu       sync.Mutex // also guards the records of tenants
 	table    *state.Table
@@ -82,6 +84,7 @@ func Join[T any](ctx context.Context, cfg Config[T]) (*Fleet[T], error) {
 	f.leaving, f.startLeaving = context.WithCancel(f.life)
 	f.drained, f.markDrained = context.WithCancel(f.life)
 	f.initPeers()
+	f.limiter = cfg.newLimiter()
 	f.work = &task.Group{Life: f.life, TTL: cfg.TTL, Patience: cfg.Patience}
 	f.tenants = local.New(local.Config[T]{
 		Service: local.Callbacks[T]{Warm: cfg.Warm, Open: cfg.Open, Sync: cfg.Sync, Close: cfg.Close, Erase: cfg.Erase},

@@ -63,7 +63,7 @@ func (e *ElsewhereError) Error() string {
 // The context that work gets is ctx, ended also with the lease, and when the
 // tenant has to move and has waited for it long enough.
 func (f *Fleet[T]) Do(ctx context.Context, tenant string, work func(ctx context.Context, t T) error) error {
-	request, err := f.tenants.Enter(ctx, &local.Query{Tenant: tenant})
+	request, err := f.enter(ctx, &local.Query{Tenant: tenant})
 	if err != nil {
 		return err
 	}

@@ -108,7 +108,7 @@ func (f *Fleet[T]) runHere(ctx context.Context, q *local.Query, c Call[T]) (Outc
 		}
 		return outcomeOf(err), err
 	}
-	request, err := f.tenants.Enter(ctx, q)
+	request, err := f.enter(ctx, q)
 	if err != nil {
 		return NotExecuted, err
 	}

@@ -10,12 +10,14 @@ import (
 
 	"example.com/tenure"
 	"example.com/tenure/holder"
+	"example.com/tenure/internal/fleet/running"
 	"example.com/tenure/internal/tenanterr"
 )
 
 // A Request is a call that has entered its tenant. The tenant stays open until Run returns.
 type Request[T any] struct {
 	request
+	Slot    *running.Slot // released when the request ends or becomes a stream; may be nil
 	tenants *Tenants[T]
 	tenancy *tenancy[T]
 	syncErr atomic.Pointer[syncError] // the first failure of Sync
@@ -51,7 +53,7 @@ func (c *Request[T]) Lease() *holder.Lease { return c.tenancy.lease }
 // Run calls work between two checks of the gate, and ends the request.
 func (c *Request[T]) Run(work func(ctx context.Context, t T) error) error {
 	p := c.tenancy
-	defer c.leave()
+	defer c.Leave()
 	broken := false
 	err := p.lease.Do(c.ctx.Context, func(context.Context) error {
 		err := work(&c.ctx, p.value)
@@ -67,7 +69,9 @@ func (c *Request[T]) Run(work func(ctx context.Context, t T) error) error {
 	return err
 }
 
-func (c *Request[T]) leave() {
+// Leave ends the request. A caller that does not call Run must call it.
+func (c *Request[T]) Leave() {
+	c.Slot.Release()
 	c.ctx.end()
 	c.tenancy.requests.leave(&c.request)
 	if s := c.tenants; c.background {
@@ -146,4 +150,7 @@ func (c *Request[T]) AssertHeld() error {
 }
 
 // MarkStream implements [Gate].
-func (c *Request[T]) MarkStream() { c.tenancy.requests.noteSent(&c.request, true) }
+func (c *Request[T]) MarkStream() {
+	c.Slot.Release()
+	c.tenancy.requests.noteSent(&c.request, true)
+}

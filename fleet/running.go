@@ -1,0 +1,63 @@
+package fleet
+
+import (
+	"context"
+	"errors"
+	"strconv"
+	"time"
+
+	"example.com/tenure"
+	"example.com/tenure/internal/fleet/local"
+	"example.com/tenure/internal/fleet/running"
+)
+
+// AutoRunning, as Config.MaxRunning, adapts the limit to the scheduler's delay. Requests
+// that compute are limited, and requests that only wait are not.
+const AutoRunning = -1
+
+func validateMaxRunning(limit int) error {
+	if limit < AutoRunning {
+		return &tenure.InvalidError{Field: "max_running", Value: strconv.Itoa(limit), Bound: "a positive limit, 0 for none, or AutoRunning (-1)"}
+	}
+	return nil
+}
+
+// newLimiter returns nil without MaxRunning.
+func (c Config[T]) newLimiter() *running.Limiter {
+	if c.MaxRunning == 0 {
+		return nil
+	}
+	return running.New(c.MaxRunning, c.Patience/5)
+}
+
+// enter admits a request to its tenant, with a slot if MaxRunning is set. The caller
+// must then call Run. After an error, the request has not been executed.
+//
+// It enters first, so that a request takes no slot to be forwarded or to wait for a
+// wake. Without a free slot it waits outside the tenant, where it delays no move.
+func (f *Fleet[T]) enter(ctx context.Context, q *local.Query) (*local.Request[T], error) {
+	request, err := f.tenants.Enter(ctx, q)
+	if err != nil || f.limiter == nil || local.Nested(ctx) { // its caller may hold the last slot
+		return request, err
+	}
+	if request.Slot = f.limiter.TryAcquire(q.Tenant); request.Slot != nil {
+		return request, nil
+	}
+	request.Leave()
+	if q.Deadline.IsZero() {
+		q.Deadline = time.Now().Add(f.cfg.Patience)
+	}
+	slot, err := f.limiter.Acquire(ctx, q.Tenant, q.Deadline)
+	if err != nil {
+		if !errors.Is(err, ctx.Err()) {
+			f.metrics.Refused("busy")
+		}
+		return nil, &tenure.UnavailableError{Key: f.keys.Tenant(q.Tenant), Reason: "the replica is at its limit of running requests", Err: err}
+	}
+	if request, err = f.tenants.Enter(ctx, q); err != nil {
+		slot.Release()
+		return nil, err
+	}
+	request.Slot = slot
+	return request, nil
+}

@@ -1,0 +1,157 @@
+package fleet_test
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"example.com/tenure"
+	"example.com/tenure/fleet"
+	"example.com/tenure/holder"
+	"example.com/tenure/holder/holdertest"
+)
+
+// A limitedReplica runs one request at a time.
+type limitedReplica struct {
+	*fleet.Fleet[string]
+	t *testing.T
+}
+
+func joinLimited(t *testing.T, store *holdertest.Store, name string) limitedReplica {
+	f, err := fleet.Join(t.Context(), fleet.Config[string]{
+		Name: "f", Cluster: store, Replica: name, Addr: name + ":1", Clock: tenure.MonotonicClock(), MaxRunning: 1,
+		Open: func(context.Context, string, *holder.Lease) (string, error) { return name, nil },
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = f.Close() })
+	return limitedReplica{f, t}
+}
+
+// occupy starts a request that returns with the test or its context.
+func (r limitedReplica) occupy(tenant string, first func(context.Context)) {
+	started := make(chan struct{})
+	go r.Do(r.t.Context(), tenant, func(ctx context.Context, _ string) error {
+		first(ctx)
+		close(started)
+		<-ctx.Done()
+		return nil
+	})
+	<-started
+}
+
+// delay returns how long a request took to start.
+func (r limitedReplica) delay(ctx context.Context, tenant string) time.Duration {
+	began := time.Now()
+	if err := r.Do(ctx, tenant, func(context.Context, string) error { return nil }); err != nil {
+		r.t.Error(err)
+	}
+	return time.Since(began)
+}
+
+func TestMaxRunningRefusesAfterPatience(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := joinLimited(t, holdertest.NewStore(nil), "r1")
+		r.delay(t.Context(), "a")
+		ran := 0
+		h := r.Handle(func(*http.Request) string { return "a" }, func(http.ResponseWriter, *http.Request, string) error {
+			ran++
+			time.Sleep(900 * time.Millisecond)
+			return nil
+		})
+		responses, began := make(chan *httptest.ResponseRecorder), time.Now()
+		for range 10 {
+			go func() {
+				w := httptest.NewRecorder()
+				h.ServeHTTP(w, httptest.NewRequest("POST", "/", nil))
+				responses <- w
+			}()
+		}
+		refused := 0
+		for range 10 {
+			if w := <-responses; w.Code != http.StatusOK {
+				refused++
+				if w.Code != http.StatusServiceUnavailable || !strings.Contains(w.Body.String(), "not applied") || time.Since(began) != fleet.DefaultPatience {
+					t.Errorf("after %v: %d %s", time.Since(began), w.Code, w.Body)
+				}
+			}
+		}
+		if ran != 6 || refused != 4 {
+			t.Errorf("%d requests ran and %d were refused, want 6 and 4", ran, refused)
+		}
+	})
+}
+
+func TestMaxRunningExemptions(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := holdertest.NewStore(nil)
+		other := joinLimited(t, store, "r2")
+		other.delay(t.Context(), "remote")
+		r := joinLimited(t, store, "r1")
+		local := "a"
+		for r.Do(t.Context(), local, func(context.Context, string) error { return nil }) != nil {
+			local += "a"
+		}
+		r.occupy(local, func(ctx context.Context) { _ = fleet.BeforeSend(ctx) })
+		if d := r.delay(t.Context(), local); d != 0 {
+			t.Errorf("a stream delayed a request by %v", d)
+		}
+		r.occupy(local, func(ctx context.Context) {
+			if d := r.delay(ctx, local); d != 0 {
+				t.Errorf("a nested call waited for %v", d)
+			}
+		})
+		began := time.Now()
+		outcome, err := r.Route(t.Context(), fleet.Call[string]{
+			Tenant:  "remote",
+			Serve:   func(context.Context, string, *holder.Lease) error { return errors.New("served locally") },
+			Forward: func(context.Context, fleet.Hop) (fleet.Outcome, error) { return fleet.Done, nil },
+		})
+		if outcome != fleet.Done || err != nil || time.Since(began) != 0 {
+			t.Errorf("a forwarded call: %v, %v after %v", outcome, err, time.Since(began))
+		}
+		if d := r.delay(t.Context(), local); d != fleet.DefaultPatience/5 {
+			t.Errorf("a long call delayed a request by %v", d)
+		}
+	})
+}
+
+func TestMaxRunningWaitersDelayNoMove(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const work, waiters = 100 * time.Millisecond, 30
+		store := holdertest.NewStore(nil)
+		r := joinLimited(t, store, "r1")
+		r.delay(t.Context(), "a")
+		joinLimited(t, store, "r2")
+		time.Sleep(time.Second)
+		results := make(chan error, waiters)
+		for range waiters {
+			go func() {
+				results <- r.Do(t.Context(), "a", func(context.Context, string) error { time.Sleep(work); return nil })
+			}()
+		}
+		synctest.Wait()
+		began := time.Now()
+		if err := r.Drain(t.Context()); err != nil || time.Since(began) > waiters*work/3 {
+			t.Errorf("the drain took %v: %v", time.Since(began), err)
+		}
+		for range waiters {
+			if err := <-results; err != nil && !errors.As(err, new(*fleet.ElsewhereError)) {
+				t.Errorf("a waiter got %v", err)
+			}
+		}
+	})
+}
+
+func TestMaxRunningIsValidated(t *testing.T) {
+	_, err := fleet.Join(t.Context(), fleet.Config[string]{Name: "f", Cluster: holdertest.NewStore(nil), MaxRunning: -2})
+	if !errors.Is(err, tenure.ErrInvalid) || !strings.Contains(err.Error(), "max_running") {
+		t.Errorf("got %v", err)
+	}
+}
