@@ -46,7 +46,7 @@ func (f *Fleet[T]) initPeers() {
 		}
 	})
 	p.proxy = httpproxy.Proxy{
-		Local: &p.local, Transport: cfg.Transport, Replica: cfg.Replica, Addr: cfg.Addr, Gateway: cfg.Open == nil,
+		Local: &p.local, Transport: cfg.Transport, Replica: cfg.Replica, Addr: cfg.Addr, Version: cfg.Version, Gateway: cfg.Open == nil,
 		Patience: cfg.Patience, TTL: cfg.TTL, Drained: drained,
 	}
 	f.attrs.Set(advertAttr, string(p.advert))
@@ -129,5 +129,5 @@ func (f *Fleet[T]) probe(ctx context.Context, to *ElsewhereError, thorough bool)
 }
 
 func (e *ElsewhereError) target() httpproxy.Target {
-	return httpproxy.Target{Addr: e.Owner.Addr, Advert: e.advert}
+	return httpproxy.Target{Addr: e.Owner.Addr, Advert: e.advert, Version: e.version}
 }

@@ -29,11 +29,12 @@ type ElsewhereError struct {
 	gone    context.Context // the peer's
 	id      string          // the peer's owner
 	advert  link.Advert
+	version string
 }
 
 // elsewhere is for a peer that runs.
 func elsewhere(tenant string, p *state.Peer) *ElsewhereError {
-	return &ElsewhereError{Tenant: tenant, Owner: Owner{Replica: p.Replica, Addr: p.Addr}, gone: p.Gone(), id: p.Owner, advert: link.Advert(p.Attrs.Get(advertAttr))}
+	return &ElsewhereError{Tenant: tenant, Owner: Owner{Replica: p.Replica, Addr: p.Addr}, gone: p.Gone(), id: p.Owner, version: p.Version, advert: link.Advert(p.Attrs.Get(advertAttr))}
 }
 
 // refer returns the error for a request that another replica must serve.

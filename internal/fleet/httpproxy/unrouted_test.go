@@ -72,6 +72,34 @@ func TestOwnerWithoutTheRoute(t *testing.T) {
 	}
 }
 
+// A catch-all route of another version must not acknowledge a request that never ran.
+func TestCatchAllOfAnotherVersion(t *testing.T) {
+	for _, wraps := range []bool{false, true} {
+		s := newService(t)
+		s.handshake = true
+		s.configure = func(c *fleet.Config[string]) { c.Version = c.Replica }
+		s.routes = func(at *replica) http.Handler {
+			mux := http.NewServeMux()
+			mux.Handle("/old", at.Handle(ann, sayName))
+			if at.name == "entry" {
+				mux.Handle("/", at.Handle(ann, sayName))
+			} else {
+				mux.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "index.html") })
+				mux.Handle("/moved", http.RedirectHandler("/", http.StatusMovedPermanently))
+				mux.HandleFunc("/limited", func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusTooManyRequests) })
+			}
+			if wraps {
+				return at.Wrap(mux)
+			}
+			return mux
+		}
+		_, entry := s.start()
+		for path, want := range map[string]string{"/old": "200 owner", "/new": "503", "/moved": "503", "/limited": "429"} {
+			s.want(s.send("POST", "http://"+entry.addr+path, "data"), want)
+		}
+	}
+}
+
 func TestHeadersAfterWrite(t *testing.T) {
 	s := newService(t)
 	s.routes = func(r *replica) http.Handler {
