@@ -117,7 +117,11 @@ func (f *Fleet[T]) observe(changes []tenure.Event) {
 func (f *Fleet[T]) prune() {
 	for task.Sleep(f.life, f.cfg.TTL); f.life.Err() == nil; task.Sleep(f.life, f.cfg.TTL) {
 		f.mu.Lock()
-		f.table.Prune(f.me, f.tenants.InUse, time.Now())
+		f.table.Prune(f.me, f.tenants.InUse, time.Now(), func() {
+			f.mu.Unlock()
+			runtime.Gosched()
+			f.mu.Lock()
+		})
 		f.tenants.Prune()
 		f.mu.Unlock()
 	}

@@ -33,6 +33,7 @@ type Peer struct {
 	Tenants             []*Tenant                   // that it holds
 	gone                context.Context             // ends when others may have its tenants, unless it has handed them over
 	markGone            context.CancelFunc
+	unused              bool // Prune is about to drop it
 }
 
 // Runs reports whether the peer is there, as far as is known.
@@ -91,7 +92,7 @@ func (t *Table) Peer(owner string) *Peer {
 		p.markBack()
 		t.peers[owner] = p
 	}
-	t.latest = p
+	t.latest, p.unused = p, false
 	return p
 }
 

@@ -10,7 +10,7 @@ import (
 // every tenant when a fleet starts, and half the time of that would go into a map.
 type register struct {
 	cells []cell    // an open-addressed table of a power of two cells, at most four fifths in use
-	list  []*Tenant // in the order in which they were added
+	list  []*Tenant // in the order in which they were added, until one is removed
 }
 
 // A cell holds no pointer and no name, so that the table grows without a look at either.
@@ -40,30 +40,13 @@ func (r *register) add(name string) *Tenant {
 		return t
 	}
 	if (len(r.list)+1)*5 > len(r.cells)*4 {
-		r.grow()
+		r.resize(max(minCells, 2*len(r.cells)))
 		to = r.free(hash)
 	}
 	t = &Tenant{Name: name, unrest: &calm}
 	r.list = append(r.list, t)
 	*to = cell{hash, uint32(len(r.list))}
 	return t
-}
-
-// removeFunc removes tenants and frees the memory that they took.
-func (r *register) removeFunc(remove func(*Tenant) bool) {
-	kept := slices.DeleteFunc(r.list, remove)
-	if len(kept) == len(r.list) {
-		return
-	}
-	size := minCells
-	for len(kept)*5 > size*4 {
-		size *= 2
-	}
-	r.list, r.cells = append([]*Tenant(nil), kept...), make([]cell, size)
-	for i, t := range r.list {
-		hash := registerHash(t.Name)
-		*r.free(hash) = cell{hash, uint32(i + 1)}
-	}
 }
 
 // find returns a tenant, or the cell that it would have.
@@ -91,9 +74,9 @@ func (r *register) free(hash uint32) *cell {
 	return &r.cells[at&(len(r.cells)-1)]
 }
 
-func (r *register) grow() {
+func (r *register) resize(cells int) {
 	old := r.cells
-	r.cells = make([]cell, max(minCells, 2*len(old)))
+	r.cells = make([]cell, cells)
 	for _, c := range old {
 		if c.number != 0 {
 			*r.free(c.hash) = c
@@ -101,5 +84,5 @@ func (r *register) grow() {
 	}
 }
 
-// all has every tenant, in the order in which they came.
+// all has every tenant, in the order of the list.
 func (r *register) all() iter.Seq[*Tenant] { return slices.Values(r.list) }
