@@ -35,6 +35,7 @@ type Fleet[T any] struct {
 	drained      context.Context // cancelled when Drain returns, or at Close
 	markDrained  context.CancelFunc
 	peers        peers
+	calls        calls
 	metrics      stats.Fleet
 	reannounce   chan struct{} // holds a token if attrs have changed
 	work         *task.Group
