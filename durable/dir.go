@@ -16,6 +16,7 @@ import (
 
 // Dir returns a backend that keeps its data in files under path, which it creates on
 // the first write. It takes no locks, so a paused process cannot block its successor.
+// It reserves 256 KiB, so that keys can be opened and erased on a full disk.
 //
 // All processes must see the same directory entries at the same time, and renames must
 // be atomic. A local POSIX file system qualifies. NFS and SMB with client caching,
@@ -25,7 +26,7 @@ func Dir(path string) Backend {
 	if path == "" {
 		err = &tenure.InvalidError{Field: "path", Value: `""`, Bound: "a directory"}
 	}
-	return &dirBackend{disk: osDisk{}, root: root, rootErr: err}
+	return &dirBackend{disk: osDisk{}, root: root, rootErr: err, reserve: reserve{pieces: reservePieces}}
 }
 
 // A dirBackend keeps an ID's objects in ROOT/ID[:2]/ID and its head in the
@@ -35,6 +36,8 @@ type dirBackend struct {
 	root       string
 	rootErr    error
 	rootSynced atomic.Bool
+	rootSeen   atomic.Bool // a missing root is then a missing volume
+	reserve    reserve
 }
 
 // keyDir validates the arguments of a call and returns the ID's directory.
@@ -53,6 +56,9 @@ func (d *dirBackend) keyDir(ctx context.Context, id string, names ...string) (st
 func (d *dirBackend) Put(ctx context.Context, id, name string, data []byte) error {
 	dir, err := d.keyDir(ctx, id, name)
 	if err != nil {
+		return err
+	}
+	if err := d.fillReserve(); err != nil {
 		return err
 	}
 	path := filepath.Join(dir, name)

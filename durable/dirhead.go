@@ -1,16 +1,20 @@
 package durable
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
 	"io/fs"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
 	"time"
+
+	"example.com/tenure"
 )
 
 // Compare-and-swap on files. The head directory holds the content as data-VERSION and
@@ -47,6 +51,7 @@ func (d *dirBackend) Head(ctx context.Context, id string) ([]byte, string, error
 		if err != nil {
 			return nil, "", err
 		}
+		d.rootSeen.Store(true)
 		if len(versions) == 1 {
 			data, err := d.disk.read(filepath.Join(dir, dataPrefix+versions[0]))
 			if !errors.Is(err, fs.ErrNotExist) {
@@ -57,7 +62,45 @@ func (d *dirBackend) Head(ctx context.Context, id string) ([]byte, string, error
 			return nil, "", err
 		}
 	}
-	return nil, "", damagedError(dir, "expected exactly one marker and its data file")
+	return nil, "", &markerError{d, dir}
+}
+
+// A markerError is a head directory without exactly one marker and its data file.
+type markerError struct {
+	backend *dirBackend
+	heads   string
+}
+
+func (e *markerError) Unwrap() error { return ErrDamaged }
+
+func (e *markerError) Error() string {
+	return fmt.Sprintf("%v: %s: expected exactly one marker and its data file; if a backup was extracted over the store, extract it into an empty directory instead, "+
+		"and otherwise run 'tenure data restore'", ErrDamaged, e.heads)
+}
+
+// repair makes the head replaceable: it keeps the newest marker, and creates whatever
+// is missing as an empty file, which still counts as damaged.
+func (e *markerError) repair() error {
+	disk := e.backend.disk
+	versions, err := e.backend.suffixes(e.heads, markerPrefix)
+	if err != nil {
+		return err
+	}
+	newest := "0-repaired"
+	if len(versions) > 0 {
+		newest = slices.MaxFunc(versions, func(a, b string) int { return cmp.Compare(generation(a), generation(b)) })
+	}
+	for _, prefix := range []string{dataPrefix, markerPrefix} {
+		if err := disk.create(filepath.Join(e.heads, prefix+newest), nil); err != nil && !errors.Is(err, fs.ErrExist) {
+			return err
+		}
+	}
+	for _, version := range versions {
+		if version != newest {
+			err = cmp.Or(err, disk.removeAll(filepath.Join(e.heads, markerPrefix+version)))
+		}
+	}
+	return err
 }
 
 func (d *dirBackend) Swap(ctx context.Context, id, old string, data []byte) (string, error) {
@@ -69,11 +112,24 @@ func (d *dirBackend) Swap(ctx context.Context, id, old string, data []byte) (str
 	if old == "" {
 		return version, d.createHead(dir, version, data)
 	}
-	return version, d.replaceHead(dir, old, version, data)
+	err = d.replaceHead(dir, old, version, data)
+	if isFull(err) {
+		err = d.withReserve(func() error {
+			version = fmt.Sprintf("%d-%s", generation(old)+1, rand.Text())
+			return d.replaceHead(dir, old, version, data)
+		})
+	}
+	return version, err
 }
 
 // createHead renames a complete head directory into place, which fails if one exists.
 func (d *dirBackend) createHead(dir, version string, data []byte) error {
+	if err := d.createRoot(); err != nil {
+		return err
+	}
+	if err := d.fillReserve(); err != nil {
+		return err
+	}
 	staging := filepath.Join(dir, stagingPrefix+version)
 	if err := d.disk.mkdirAll(staging); err != nil {
 		return err
@@ -98,6 +154,24 @@ func (d *dirBackend) createHead(dir, version string, data []byte) error {
 		return err
 	}
 	return d.disk.syncDir(dir)
+}
+
+// createRoot creates the root, unless it has existed before.
+func (d *dirBackend) createRoot() error {
+	if !d.rootSeen.Load() {
+		err := d.disk.mkdirAll(d.root)
+		if err == nil {
+			d.rootSeen.Store(true)
+		}
+		return err
+	}
+	for _, err := range d.disk.list(d.root) {
+		if errors.Is(err, fs.ErrNotExist) {
+			return fmt.Errorf("%w: %w: the directory %s has disappeared; mount its volume", tenure.ErrUnavailable, ErrWrongStore, d.root)
+		}
+		return err
+	}
+	return nil
 }
 
 func (d *dirBackend) replaceHead(dir, old, version string, data []byte) error {

@@ -17,6 +17,7 @@ const MaxRecordBytes = 4 << 20
 const (
 	magic         = "TNDL"
 	formatVersion = 1
+	recordVersion = 2 // of the heads that describe the store; 0.2.0 skips them
 	prefixBytes   = len(magic) + 4
 	nonceBytes    = 16
 	lengthBytes   = 4       // before each record of a segment
@@ -67,13 +68,17 @@ func parseObject(name string) (object, bool) {
 
 // frame adds the magic, the version and a checksum to a payload. The checksum also
 // covers the path, so an object under the wrong name counts as damaged.
-func frame(path string, payload []byte) []byte {
+func frame(path string, payload []byte) []byte { return frameAs(formatVersion, path, payload) }
+
+func frameAs(version uint32, path string, payload []byte) []byte {
 	data := append(make([]byte, 0, prefixBytes+len(payload)+crc32.Size), magic...)
-	data = append(binary.BigEndian.AppendUint32(data, formatVersion), payload...)
+	data = append(binary.BigEndian.AppendUint32(data, version), payload...)
 	return binary.BigEndian.AppendUint32(data, checksum(path, data))
 }
 
-func unframe(path string, data []byte) ([]byte, error) {
+func unframe(path string, data []byte) ([]byte, error) { return unframeAs(formatVersion, path, data) }
+
+func unframeAs(version uint32, path string, data []byte) ([]byte, error) {
 	end := len(data) - crc32.Size
 	if end < prefixBytes || string(data[:len(magic)]) != magic {
 		return nil, damagedError(path, "invalid header")
@@ -81,8 +86,8 @@ func unframe(path string, data []byte) ([]byte, error) {
 	if binary.BigEndian.Uint32(data[end:]) != checksum(path, data[:end]) {
 		return nil, damagedError(path, "checksum mismatch")
 	}
-	if v := binary.BigEndian.Uint32(data[len(magic):]); v != formatVersion {
-		return nil, fmt.Errorf("%w: %s has version %d and this program reads version %d; upgrade it", ErrUnknownFormat, path, v, formatVersion)
+	if v := binary.BigEndian.Uint32(data[len(magic):]); v != version {
+		return nil, fmt.Errorf("%w: %s has version %d and this program reads version %d; upgrade it", ErrUnknownFormat, path, v, version)
 	}
 	return data[prefixBytes:end], nil
 }

@@ -3,6 +3,7 @@ package durable
 import (
 	"bytes"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"testing"
 )
@@ -56,4 +57,52 @@ func FuzzDecoders(f *testing.F) {
 			t.Error("the name does not round-trip")
 		}
 	})
+}
+
+// ProbeLikeOldRelease leaves the head that the Probe of 0.2.0 does.
+func ProbeLikeOldRelease(t *testing.T, b Backend) {
+	if _, err := New(b).at(probeID).rewriteHead(t.Context(), head{}); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// EraseLikeOldRelease erases a key under its last epoch, and leaves its name.
+func EraseLikeOldRelease(t *testing.T, b Backend, key string) {
+	k := New(b).at(keyID(key))
+	h, version, err := k.readHead(t.Context())
+	if err == nil {
+		_, err = k.swapHead(t.Context(), version, head{seal: h.seal})
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func FuzzMetadata(f *testing.F) {
+	f.Add([]byte(`{"key":"k","lease":"f/t/k"}`))
+	f.Add([]byte(`0123456789abcdef{"id":"A","copy":true,"finished":"2026-01-01T00:00:00Z"}`))
+	f.Fuzz(func(t *testing.T, payload []byte) {
+		id := keyID("k")
+		if name, err := decodeName(id, frame(id+"/name", payload)); err == nil && name.Key != "k" {
+			t.Errorf("accepted the name %q", name.Key)
+		}
+		data := frameAs(recordVersion, id+"/head", payload)
+		if r, err := decodeRecord[identityRecord](id, data); err == nil {
+			if again, err := decodeRecord[identityRecord](id, encodeRecord(id, r)); err != nil || again != r {
+				t.Error("the identity does not round-trip")
+			}
+		}
+		if _, err := decodeRecord[sweepRecord](id, data); err != nil && !errors.Is(err, ErrDamaged) {
+			t.Error(err)
+		}
+	})
+}
+
+// Segment returns the stored form of a segment.
+func Segment(key, name string, firstSeq uint64, records ...string) []byte {
+	s := segment{firstSeq: firstSeq}
+	for _, record := range records {
+		s.records = append(s.records, []byte(record))
+	}
+	return frame(keyID(key)+"/"+name, encodeSegment(s))
 }

@@ -58,26 +58,26 @@ func (o Options) validate() error {
 // A lease can open a key once. After an error, discard whatever the callbacks have
 // built, and retry with a new lease.
 func (s *Store) Open(ctx context.Context, key string, lease *holder.Lease, options Options) (*Log, error) {
-	k, err := s.forKey(key, lease)
+	c, err := s.forKey(key, lease)
 	if err != nil {
 		return nil, opError("open", key, err)
 	}
-	l := &Log{key: key, store: k, stats: &s.backend.stats, lease: lease, options: options, checkpointSlot: make(chan struct{}, 1)}
+	l := &Log{key: key, store: c.keyStore, stats: &s.backend.stats, lease: lease, options: options, checkpointSlot: make(chan struct{}, 1)}
 	l.checks.lanes, l.checks.run = 1, func(ctx context.Context, _ []struct{}) error { return l.checkSeal(ctx) }
-	if err := l.open(ctx); err != nil {
+	if err := l.open(ctx, c); err != nil {
 		return nil, opError("open", key, err)
 	}
 	l.reportBacklogLocked() // l is not shared yet
 	return l, nil
 }
 
-func (l *Log) open(ctx context.Context) error {
+func (l *Log) open(ctx context.Context, c *claim) error {
 	if err := l.options.validate(); err != nil {
 		return err
 	}
-	err := l.seal(ctx)
+	err := l.seal(ctx, c)
 	for errors.Is(err, errSuperseded) {
-		err = l.seal(ctx)
+		err = l.seal(ctx, c)
 	}
 	if err != nil {
 		return err
@@ -96,9 +96,9 @@ func (l *Log) open(ctx context.Context) error {
 }
 
 // seal raises the stored seal to the lease's epoch, and creates the log if necessary.
-func (l *Log) seal(ctx context.Context) error {
+func (l *Log) seal(ctx context.Context, c *claim) error {
 	epoch := l.lease.Epoch()
-	h, version, err := l.store.readHead(ctx)
+	h, version, err := c.inspect(ctx)
 	if err == nil && version == "" {
 		err = l.store.confirmAbsent(ctx)
 	}
@@ -123,7 +123,7 @@ func (l *Log) seal(ctx context.Context) error {
 		return errNoRestore
 	}
 	h.seal = epoch
-	if version, err = l.store.swapHead(ctx, version, h); err != nil {
+	if version, err = c.publish(ctx, version, h); err != nil {
 		return err
 	}
 	if forgotten {

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 )
 
 // Probe checks that a backend is reachable and writable, enforces conditional writes
@@ -16,9 +17,9 @@ import (
 // ignore conditions. It cannot detect caching between hosts or missing durability.
 //
 // Several processes can probe a live backend concurrently. All probes share one head,
-// which remains.
+// which remains. A full disk passes, so that a replica can start and serve reads.
 func Probe(ctx context.Context, backend Backend) error {
-	k := keyStore{backend, keyID("")} // no valid key is empty
+	k := keyStore{backend: withRetries(backend), id: probeID}
 	err := k.probeHead(ctx)
 	if err == nil {
 		err = k.probeObjects(ctx)
@@ -29,21 +30,36 @@ func Probe(ctx context.Context, backend Backend) error {
 	return nil
 }
 
+// newProbe is the probe's head in a store that 0.2.0 has never probed. That release
+// writes the zero head, which tells [Store.Bind] that it ran on the store.
+var newProbe = head{first: 1}
+
+// probedByOldRelease reports whether the probe's head stems from 0.2.0.
+func (k keyStore) probedByOldRelease(ctx context.Context) (bool, error) {
+	h, version, err := k.readHead(ctx)
+	if errors.Is(err, ErrDamaged) {
+		err = nil // the next probe overwrites it
+	}
+	return version != "" && h.first != newProbe.first, err
+}
+
 func (k keyStore) probeHead(ctx context.Context) error {
-	stale, err := k.rewriteHead(ctx)
+	h := newProbe
+	if old, err := k.probedByOldRelease(ctx); err != nil {
+		return err
+	} else if old {
+		h = head{}
+	}
+	stale, err := k.rewriteHead(ctx, h)
 	if err != nil {
 		return err
 	}
-	current, err := k.rewriteHead(ctx)
+	current, err := k.rewriteHead(ctx, h)
 	if err != nil {
 		return err
 	}
 	for _, old := range []string{"", stale} {
-		_, err := k.backend.Swap(ctx, k.id, old, encodeHead(k.id, head{}))
-		if err == nil {
-			return errors.New("it ignores conditional writes and would lose data; use a store that enforces them")
-		}
-		if !errors.Is(err, ErrConflict) {
+		if err := k.probeConflict(ctx, old, h); err != nil {
 			return err
 		}
 	}
@@ -51,7 +67,7 @@ func (k keyStore) probeHead(ctx context.Context) error {
 	var racers sync.WaitGroup
 	for range 4 {
 		racers.Go(func() {
-			if _, err := k.backend.Swap(ctx, k.id, current, encodeHead(k.id, head{})); err == nil {
+			if _, err := k.backend.Swap(ctx, k.id, current, encodeHead(k.id, h)); err == nil {
 				winners.Add(1)
 			}
 		})
@@ -63,14 +79,30 @@ func (k keyStore) probeHead(ctx context.Context) error {
 	return nil
 }
 
+// probeConflict requires that a swap from an outdated version fails.
+func (k keyStore) probeConflict(ctx context.Context, old string, h head) error {
+	for attempt, start := 0, time.Now(); ; attempt++ {
+		_, err := k.backend.Swap(ctx, k.id, old, encodeHead(k.id, h))
+		if err == nil {
+			return errors.New("it ignores conditional writes and would lose data; use a store that enforces them")
+		}
+		if errors.Is(err, ErrConflict) || isFull(err) {
+			return nil
+		}
+		if err := backOff(ctx, attempt, start, err); err != nil {
+			return err
+		}
+	}
+}
+
 // rewriteHead replaces the probe's head, competing with other probes.
-func (k keyStore) rewriteHead(ctx context.Context) (string, error) {
+func (k keyStore) rewriteHead(ctx context.Context, h head) (string, error) {
 	for {
 		_, old, err := k.backend.Head(ctx, k.id)
 		if err != nil && !errors.Is(err, ErrAbsent) {
 			return "", err
 		}
-		if version, err := k.swapHead(ctx, old, head{}); !errors.Is(err, errSuperseded) {
+		if version, err := k.swapHead(ctx, old, h); !errors.Is(err, errSuperseded) {
 			return version, err
 		}
 	}
@@ -81,7 +113,9 @@ func (k keyStore) probeObjects(ctx context.Context) error {
 	if _, err := k.backend.Get(ctx, k.id, name); !errors.Is(err, ErrAbsent) {
 		return fmt.Errorf("reading an absent object must report that it does not exist, but returned: %v", err)
 	}
-	if err := k.backend.Put(ctx, k.id, name, []byte(name)); err != nil {
+	if err := k.backend.Put(ctx, k.id, name, []byte(name)); isFull(err) {
+		return nil
+	} else if err != nil {
 		return err
 	}
 	return errors.Join(k.probeVisible(ctx, name), k.backend.Delete(ctx, k.id, []string{name}))

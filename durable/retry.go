@@ -43,8 +43,8 @@ func isResult(err error) bool {
 // isFinal reports whether a repeated call would fail in the same way.
 func isFinal(err error) bool {
 	for _, final := range []error{
-		context.Canceled, tenure.ErrInvalid, ErrDamaged, ErrUnknownFormat, errors.ErrUnsupported,
-		fs.ErrPermission, syscall.ENOSPC, syscall.EROFS, syscall.ENOTDIR,
+		context.Canceled, tenure.ErrInvalid, ErrDamaged, ErrUnknownFormat, ErrWrongStore, errors.ErrUnsupported,
+		fs.ErrPermission, syscall.ENOSPC, syscall.EDQUOT, syscall.EROFS, syscall.ENOTDIR,
 	} {
 		if errors.Is(err, final) {
 			return true

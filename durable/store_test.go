@@ -84,8 +84,9 @@ func TestForget(t *testing.T) {
 				must(t, err)
 				return lease
 			}
+			opened := false
 			store := durable.New(scenario.Intercepted{Backend: b, Around: func(method string, call func() error) error {
-				if method == "Put" && errorOf(lease.Forget(ctx)) != nil {
+				if method == "Put" && opened && errorOf(lease.Forget(ctx)) != nil {
 					t.Error("Forget failed")
 				}
 				return call()
@@ -94,7 +95,9 @@ func TestForget(t *testing.T) {
 			options := state.Options()
 			log, err := store.Open(ctx, "k", next(), newOptions())
 			must(t, err)
+			opened = true
 			wantError(t, errorOf(log.Append(ctx, []byte("forgotten during the write"))), tenure.ErrFenced)
+			opened = false
 			wantError(t, errorOf(store.Open(ctx, "k", next(), options)), durable.ErrForgotten)
 			if len(scenario.Objects(t, b, "k")) != 1 {
 				t.Error("the refused Open deleted data")

@@ -14,12 +14,14 @@ import (
 // ID returns the ID under which a backend stores a key.
 func ID(key string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(key))) }
 
-// Objects returns the sorted names of a key's objects.
+// Objects returns the sorted names of a key's objects, except the one that holds its name.
 func Objects(t testing.TB, backend durable.Backend, key string) (names []string) {
 	t.Helper()
 	for name, err := range backend.List(t.Context(), ID(key)) {
 		Must(t, err)
-		names = append(names, name)
+		if name != "name" {
+			names = append(names, name)
+		}
 	}
 	slices.Sort(names)
 	return names

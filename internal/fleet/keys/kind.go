@@ -33,6 +33,7 @@ const (
 	Opened      Kind = "opened"
 	Trial       Kind = "trial"
 	Probation   Kind = "probation"
+	Store       Kind = "store" // see durable.Store.Bind
 )
 
 // traits says how nodes treat a kind. Prune spares every kind in the table.
@@ -52,6 +53,7 @@ var kinds = map[Kind]traits{
 	Unserved:    {reserve: true, message: true},
 	Cordon:      {reserve: true},
 	Retired:     {reserve: true},
+	Store:       {reserve: true},
 	OnDemand:    {reserve: true, single: true},
 	Full:        {reserve: true, message: true},
 	Backlog:     {reserve: true, message: true},

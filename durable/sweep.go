@@ -1,0 +1,158 @@
+package durable
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"slices"
+	"strings"
+	"time"
+)
+
+// A Scanner is a [Backend] that can list the objects of all IDs at once. [Store.Sweep]
+// then needs no listing per key, and no request at all for an erased key.
+type Scanner interface {
+	// Scan yields ID/NAME for every name that List would yield, preferably grouped by ID,
+	// and stops after an error. The caller may use the backend meanwhile.
+	Scan(ctx context.Context) iter.Seq2[string, error]
+}
+
+type sweepRecord struct {
+	Finished time.Time `json:"finished"`
+}
+
+// Sweep deletes the objects that crashed or paused owners left behind, for all keys.
+// It needs no lease and is safe at any time. It skips keys in an unknown format. If
+// some keys fail, it sweeps the others and reports the first failure.
+//
+// It reads the head of every key that has a log, so run it about daily, on one replica.
+func (s *Store) Sweep(ctx context.Context) error {
+	var failed failures
+	for keyErr, err := range s.sweepKeys(ctx) {
+		if err != nil {
+			return fmt.Errorf("durable: sweep: %w", err)
+		}
+		if !errors.Is(keyErr, ErrUnknownFormat) {
+			failed.add(keyErr)
+		}
+	}
+	if err := s.recordSweep(ctx); err != nil && !isFull(err) {
+		return errors.Join(failed.err("sweep"), fmt.Errorf("durable: sweep: %w", err))
+	}
+	return failed.err("sweep")
+}
+
+// LastSweep returns when a Sweep last reached the end of the store, even if some keys
+// failed, by the clock of its host. It returns the zero time if none has since the store
+// got its [Identity].
+func (s *Store) LastSweep(ctx context.Context) (time.Time, error) {
+	r, _, err := readRecord[sweepRecord](ctx, s.at(sweepID))
+	if err != nil && !errors.Is(err, ErrDamaged) { // the next Sweep replaces a damaged record
+		return time.Time{}, fmt.Errorf("durable: %w", err)
+	}
+	return r.Finished, nil
+}
+
+func (s *Store) recordSweep(ctx context.Context) error {
+	if id, err := s.checkIdentity(ctx); err != nil || id.ID == "" {
+		return err
+	}
+	if err := resetIfDamaged[sweepRecord](ctx, s.at(sweepID)); err != nil {
+		return err
+	}
+	_, err := updateRecord(ctx, s.at(sweepID), func(r *sweepRecord) error {
+		r.Finished = time.Now().UTC()
+		return nil
+	})
+	return err
+}
+
+// sweepKeys yields the outcome for each key, and then any error that ended the sweep.
+func (s *Store) sweepKeys(ctx context.Context) iter.Seq2[error, error] {
+	if scanner, ok := s.backend.inner.(Scanner); ok {
+		return inParallel(ctx, keyConcurrency, groupByID(s.backend.list(ctx, scanner.Scan)), func(ctx context.Context, g objectGroup) error {
+			return s.at(g.id).sweepNames(ctx, g.names)
+		})
+	}
+	return inParallel(ctx, keyConcurrency, s.keyIDs(ctx), func(ctx context.Context, id string) error {
+		k := s.at(id)
+		return k.inBatches(ctx, func(names []string) error { return k.sweepNames(ctx, names) })
+	})
+}
+
+// inBatches passes the names of the key's objects to f, up to deleteBatch at a time.
+func (k keyStore) inBatches(ctx context.Context, f func(names []string) error) error {
+	var names []string
+	for name, err := range k.backend.List(ctx, k.id) {
+		if err == nil && len(names) == deleteBatch {
+			names, err = nil, f(names)
+		}
+		if err != nil {
+			return err
+		}
+		names = append(names, name)
+	}
+	return f(names)
+}
+
+// sweepNames deletes those of the key's objects that are obsolete.
+func (k keyStore) sweepNames(ctx context.Context, names []string) error {
+	if len(names) == 0 {
+		return nil
+	}
+	h, _, err := k.readHead(ctx)
+	if err != nil {
+		return err
+	}
+	return k.deleteListed(ctx, h, names)
+}
+
+// deleteListed is deleteObsolete for names that are known. It includes an erased key's name.
+func (k keyStore) deleteListed(ctx context.Context, h head, names []string) error {
+	erased := h.empty() && h.seal > 0 // a copy in progress has seal 0
+	named := slices.Contains(names, nameObject)
+	names = slices.DeleteFunc(names, func(name string) bool {
+		o, ok := parseObject(name)
+		return !(ok && h.obsolete(o) || erased && strings.HasPrefix(name, nameObject+"."))
+	})
+	for batch := range slices.Chunk(names, deleteBatch) {
+		if err := k.backend.Delete(ctx, k.id, batch); err != nil {
+			return err
+		}
+	}
+	if erased && named {
+		return k.deleteName(ctx)
+	}
+	return nil
+}
+
+type objectGroup struct {
+	id    string
+	names []string
+}
+
+// groupByID collects consecutive paths of one key, up to deleteBatch at a time.
+func groupByID(paths iter.Seq2[string, error]) iter.Seq2[objectGroup, error] {
+	return func(yield func(objectGroup, error) bool) {
+		var group objectGroup
+		for path, err := range paths {
+			if err != nil {
+				yield(objectGroup{}, err)
+				return
+			}
+			id, name, _ := strings.Cut(path, "/")
+			if !isKeyID(id) {
+				continue
+			}
+			if id != group.id || len(group.names) == deleteBatch {
+				if !yield(group, nil) {
+					return
+				}
+				group = objectGroup{id: id}
+			}
+			group.names = append(group.names, name)
+		}
+		yield(group, nil)
+	}
+}
