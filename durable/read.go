@@ -1,0 +1,223 @@
+package durable
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"example.com/tenure"
+)
+
+const (
+	readStarts  = 5  // nothing pins an object, so checkpoints can outrun a read
+	tailStarts  = 20 // of the much shorter search for the end of the tail
+	listingLag  = 8  // segments after the listed ones that are looked for
+	readWindow  = 4  // objects of one key that are read concurrently
+	readingKeys = 8  // keys whose objects are read concurrently
+)
+
+var errOutrun = fmt.Errorf("%w: the key was checkpointed or moved during each attempt to read it; try again", tenure.ErrUnavailable)
+
+// A reading reads a key's log without a lease. It finds every record that was
+// acknowledged before it began. While a successor is opening the key, it can also find
+// one last segment that the successor excludes.
+type reading struct {
+	keyStore
+	partial bool   // the store is an unfinished copy, in which a gap ends the tail
+	upTo    uint64 // if not 0, the last record that is needed
+
+	skip func(object) bool                           // optional
+	keep func(context.Context, object, []byte) error // optional; called concurrently with each payload
+
+	fetched map[object]extent // also by earlier starts
+
+	// The results.
+	info    KeyInfo
+	head    head
+	version string
+	end     uint64 // the number after the last segment
+}
+
+// An extent is what a reading remembers of an object. It is zero for a skipped one.
+type extent struct {
+	bytes             int64
+	firstSeq, lastSeq uint64 // of a segment
+}
+
+// run reads the key, and returns r.info. An absent key is Erased with epoch 0.
+func (r *reading) run(ctx context.Context) KeyInfo {
+	r.fetched = make(map[object]extent)
+	err := errOutrun
+	for start := 0; start < readStarts && err == errOutrun; start++ {
+		if err = r.locate(ctx); err != nil || r.head.empty() {
+			break
+		}
+		err = r.collect(ctx)
+		if errors.Is(err, ErrDamaged) || err == nil && r.head.seal > r.head.tail {
+			err = r.confirm(ctx, err)
+		}
+	}
+	r.info.Err = err
+	return r.info
+}
+
+// confirm returns errOutrun if the current head explains the damage, or shows that the
+// tail was closed earlier. Otherwise it returns damage.
+func (r *reading) confirm(ctx context.Context, damage error) error {
+	h, version, err := r.readHead(ctx)
+	switch {
+	case err != nil:
+		return err
+	case version == r.version:
+		return damage
+	case damage == nil && (r.end == r.head.tailStart() || !h.empty() && r.end > h.first && h.segment(r.end-1).epoch == r.head.tail):
+		return nil
+	}
+	return errOutrun
+}
+
+// locate finds a head and the end of its tail. A checkpoint that deletes segments makes
+// the tail look shorter, so the head must not have changed meanwhile.
+func (r *reading) locate(ctx context.Context) error {
+	for start := range time.Duration(tailStarts) {
+		err := sleep(ctx, start*time.Millisecond)
+		if err != nil {
+			return err
+		}
+		r.info, r.head, r.version = r.describe(ctx)
+		if r.info.Err == nil && r.version == "" {
+			if err := r.confirmAbsent(ctx); err != errSuperseded {
+				return err
+			}
+			continue
+		}
+		if r.info.Err != nil || r.head.empty() {
+			return r.info.Err
+		}
+		if r.end, err = r.findEnd(ctx); err != nil {
+			return err
+		}
+		if _, version, err := r.readHead(ctx); err != nil || version == r.version {
+			return err
+		}
+	}
+	return fmt.Errorf("%w", errOutrun)
+}
+
+// findEnd returns the number after the tail's last segment. It sees past a gap, which
+// collect then reports, and does not chase a writer for longer than a listing can lag.
+func (r *reading) findEnd(ctx context.Context) (uint64, error) {
+	end, listed := r.head.tailStart(), make(map[uint64]bool)
+	for name, err := range r.backend.List(ctx, r.id) {
+		if err != nil {
+			return 0, fmt.Errorf("list segments: %w", err)
+		}
+		if o, ok := parseObject(name); ok && o.number >= r.head.tailStart() && o == r.head.segment(o.number) {
+			listed[o.number], end = true, max(end, o.number+1)
+		}
+	}
+	if r.partial {
+		for end = r.head.tailStart(); listed[end]; end++ {
+		}
+		return end, nil
+	}
+	for limit := end + listingLag; end < limit; end++ {
+		if _, err := r.backend.Get(ctx, r.id, r.head.segment(end).name()); errors.Is(err, ErrAbsent) {
+			break
+		} else if err != nil {
+			return 0, fmt.Errorf("find the last segment: %w", err)
+		}
+	}
+	return end, nil
+}
+
+// A visit is one object on its way through a reading.
+type visit struct {
+	object
+	extent
+	done bool
+	err  error
+}
+
+func (r *reading) objects(yield func(visit, error) bool) {
+	emit := func(o object) bool {
+		e, done := r.fetched[o]
+		return yield(visit{object: o, extent: e, done: done || r.skip != nil && r.skip(o)}, nil)
+	}
+	for n := range r.head.snapshot.parts {
+		if !emit(r.head.snapshot.part(n)) {
+			return
+		}
+	}
+	for n := r.head.first; n < r.end && emit(r.head.segment(n)); n++ {
+	}
+}
+
+func (r *reading) visit(ctx context.Context, f visit) visit {
+	if f.done {
+		return f
+	}
+	payload, err := r.get(ctx, f.object)
+	if err == nil && !f.snapshot {
+		var s segment
+		s, err = decodeSegment(r.path(f.object), payload)
+		f.firstSeq, f.lastSeq = s.firstSeq, s.lastSeq()
+	}
+	if err == nil && r.keep != nil {
+		err = r.keep(ctx, f.object, payload)
+	}
+	f.bytes, f.err = int64(len(payload)), err
+	return f
+}
+
+// collect reads the objects, checks that no record is missing, and completes r.info.
+func (r *reading) collect(ctx context.Context) error {
+	base := r.head.snapshot.seq
+	seq, known := base, true
+	for f, err := range inParallel(ctx, readWindow, r.objects, r.visit) {
+		if !f.snapshot && err == nil && r.upTo != 0 && seq >= r.upTo {
+			r.end = f.number // what follows may be damaged
+			break
+		}
+		if err := cmp.Or(err, f.err); errors.Is(err, ErrDamaged) && !f.snapshot && known {
+			return fmt.Errorf("after record %d: %w", seq, err)
+		} else if err != nil {
+			return err
+		}
+		r.fetched[f.object] = f.extent
+		r.info.Bytes += f.bytes
+		if f.snapshot {
+			continue
+		}
+		overlaps := f.number == r.head.first && f.firstSeq <= seq && seq < f.lastSeq // with the snapshot
+		if known && f.bytes > 0 && f.firstSeq != seq+1 && !overlaps {
+			return damagedError(r.path(f.object), fmt.Sprintf("starts at record %d instead of %d", f.firstSeq, seq+1))
+		}
+		seq, known = f.lastSeq, f.bytes > 0
+	}
+	if known {
+		r.info.Seq, r.info.Backlog = seq, seq-base
+	}
+	return nil
+}
+
+// readKey runs r for a key that must have a log.
+func (s *Store) readKey(ctx context.Context, key string, r *reading) (KeyInfo, error) {
+	if err := tenure.ValidateKey(key); err != nil {
+		return KeyInfo{}, err
+	}
+	id, err := s.checkIdentity(ctx)
+	if err != nil {
+		return KeyInfo{}, err
+	}
+	r.keyStore, r.partial = s.at(keyID(key)), id.Unfinished
+	info := r.run(ctx)
+	info.Key = key
+	if info.Err == nil && info.Erased {
+		_, err = s.checkIdentity(ctx)
+		info.Err = cmp.Or(err, ErrNotFound)
+	}
+	return info, info.Err
+}

@@ -1,0 +1,80 @@
+package durable
+
+import (
+	"context"
+	"fmt"
+)
+
+// Stat reads and verifies a key's whole log, without a lease. It returns [ErrNotFound]
+// for an absent or erased key.
+func (s *Store) Stat(ctx context.Context, key string) (KeyInfo, error) {
+	info, err := s.readKey(ctx, key, new(reading))
+	return info, opError("read", key, err)
+}
+
+// List calls report for each key that has a log, in no particular order, including those
+// whose name is not stored. It needs no lease. It reads the segments of every key, and
+// the last part of its snapshot; [Store.Keys] is cheaper.
+//
+// A key that fails is reported with its error. List continues, and counts it in its result.
+func (s *Store) List(ctx context.Context, report func(KeyInfo)) error {
+	return s.readAll(ctx, "list", report, func(ctx context.Context, r *reading) KeyInfo {
+		full := make(map[object]bool)
+		r.skip = func(o object) bool {
+			if o.snapshot && !full[o] {
+				r.noteFullParts(full)
+			}
+			return full[o]
+		}
+		info := r.run(ctx)
+		for n := range r.head.snapshot.parts {
+			if full[r.head.snapshot.part(n)] {
+				info.Bytes += partBytes
+			}
+		}
+		return info
+	})
+}
+
+// noteFullParts adds the snapshot's parts that another part of the same upload follows.
+func (r *reading) noteFullParts(full map[object]bool) {
+	for n := uint64(1); n < r.head.snapshot.parts; n++ {
+		if s := r.head.snapshot; s.part(n).part > 0 {
+			full[s.part(n-1)] = true
+		}
+	}
+}
+
+// Verify is [Store.List], but reads every object, and checks every checksum and reference.
+// The error of a damaged key matches [ErrDamaged]. It does not check that the service can
+// apply the records.
+func (s *Store) Verify(ctx context.Context, report func(KeyInfo)) error {
+	return s.readAll(ctx, "verify", report, func(ctx context.Context, r *reading) KeyInfo {
+		info := r.run(ctx)
+		if info.Err == nil && !info.Erased && info.Key == "" {
+			_, info.Err = r.readName(ctx)
+		}
+		return info
+	})
+}
+
+// readAll calls read for every key, and reports those that have a log or fail.
+func (s *Store) readAll(ctx context.Context, op string, report func(KeyInfo), read func(context.Context, *reading) KeyInfo) error {
+	id, err := s.checkIdentity(ctx)
+	if err != nil {
+		return fmt.Errorf("durable: %s: %w", op, err)
+	}
+	var failed failures
+	for info, err := range s.eachKey(ctx, readingKeys, func(ctx context.Context, k keyStore) KeyInfo {
+		return read(ctx, &reading{keyStore: k, partial: id.Unfinished})
+	}) {
+		if err != nil {
+			return fmt.Errorf("durable: %s: %w", op, err)
+		}
+		info.Erased = info.Erased && info.Err == nil
+		if failed.add(info.Err); report != nil && !info.Erased {
+			report(info)
+		}
+	}
+	return failed.err(op)
+}
