@@ -97,7 +97,7 @@ func (f *FileSet) read() error {
 	defer f.mu.Unlock()
 	var content [3][]byte
 	for i, name := range []string{f.cert, f.key, f.ca} {
-		text, err := input.ReadFile(name)
+		text, err := input.ReadPEM(name)
 		if err != nil && f.pair == nil {
 			return err
 		}

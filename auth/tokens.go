@@ -78,6 +78,9 @@ func parseTokens(path string) (map[[sha256.Size]byte]Caller, error) {
 		if len(fields) < 3 || len(fields) > 3 && !strings.HasPrefix(fields[3], "#") {
 			return nil, fmt.Errorf("%s, line %d: found %d fields, expected ROLE NAME HASH", path, i+1, len(fields))
 		}
+		if role, _, _ := strings.Cut(fields[0], ":"); len(role) >= minToken { // possibly a token, so not quoted
+			return nil, fmt.Errorf("%s, line %d: the first field is not a role, expected ROLE NAME HASH", path, i+1)
+		}
 		rule, err := ParseRule(fields[0])
 		if err != nil {
 			return nil, fmt.Errorf("%s, line %d: %w", path, i+1, err)

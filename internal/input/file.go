@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"regexp"
 )
 
 const bom = "\xef\xbb\xbf"
@@ -53,7 +54,7 @@ func peek(r io.Reader) (*bufio.Reader, []byte, error) {
 func Open(path string, stdin io.Reader) (io.ReadCloser, error) {
 	source := io.NopCloser(stdin)
 	if path != "-" || stdin == nil {
-		file, err := os.Open(path)
+		file, err := openFile(path)
 		if err != nil {
 			return nil, err
 		}
@@ -69,6 +70,26 @@ func Open(path string, stdin io.Reader) (io.ReadCloser, error) {
 	}{content, source}, nil
 }
 
+// openFile expands path and opens it. If path is a file's content, which may be a private
+// key, the error omits it.
+func openFile(path string) (*os.File, error) {
+	expanded, err := Path("path", path)
+	if err != nil {
+		return nil, err
+	}
+	file, err := os.Open(expanded)
+	if err != nil && fileContent.MatchString(path) {
+		return nil, errors.New("got a file's content instead of its path: save the content to a file and give that file's name")
+	}
+	return file, err
+}
+
+// fileContent matches PEM, several lines, or a long run of base64.
+var fileContent = regexp.MustCompile(`-----BEGIN|\n.|^[A-Za-z0-9+/]{120,}={0,2}\s*$`)
+
+// MaxFileBytes is the size limit of [ReadFile], after decompression.
+const MaxFileBytes = 32 << 20
+
 // ReadFile reads a whole file through [Reader].
 func ReadFile(path string) ([]byte, error) {
 	file, err := Open(path, nil)
@@ -76,5 +97,18 @@ func ReadFile(path string) ([]byte, error) {
 		return nil, err
 	}
 	defer file.Close()
-	return io.ReadAll(file)
+	text, err := io.ReadAll(io.LimitReader(file, MaxFileBytes+1))
+	if len(text) > MaxFileBytes {
+		return nil, fmt.Errorf("%s is larger than the limit of %d MiB", path, MaxFileBytes>>20)
+	}
+	return text, err
 }
+
+// ReadPEM is [ReadFile] for certificates and keys. It removes the indentation that
+// remains when they are copied from YAML.
+func ReadPEM(path string) ([]byte, error) {
+	text, err := ReadFile(path)
+	return indentation.ReplaceAll(text, nil), err
+}
+
+var indentation = regexp.MustCompile(`(?m)^[ \t\x{a0}\x{feff}]+`)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"flag"
 	"io"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -92,10 +93,74 @@ func TestTime(t *testing.T) {
 	for text, want := range map[string]string{
 		"3:12": "03-01 02:12:00", " 23:00:05\n": "02-28 22:00:05", "2025-01-31 03:12": "01-31 02:12:00", "2025-01-31t03:12:00.5z": "01-31 03:12:00",
 		"2025-01-31T03:12:00.000+0200": "01-31 01:12:00", "90m ago": "03-01 06:30:00", "-1h": "03-01 07:00:00", "2025-03-02": "", "soon": "", "": "",
+		"1 hour ago": "03-01 07:00:00", "2d ago": "02-27 08:00:00", "1 Day, 30 mins ago": "02-28 07:30:00", "1d12h": "02-27 20:00:00", "now": "03-01 08:00:00",
+		"2025-01-31 03:12:00 UTC": "01-31 03:12:00", "2025-01-31 03:12:00 +0200": "01-31 01:12:00", "2025-01-31 03:12:00.5 -0500 EST": "01-31 08:12:00",
+		"2025/01/31 03:12:00": "01-31 02:12:00", "1738293120": "01-31 03:12:00", "1738293120500": "01-31 03:12:00", "07:30 UTC": "03-01 07:30:00",
+		"2025-01-31": "01-30 23:00:00", "2025-01-31T03:12+02:00": "01-31 01:12:00",
+		"2025-01-31 03:12 CST": "", "01/02/2025": "", "1 month ago": "", "20250131": "", "99999999 weeks ago": "",
 	} {
 		got, err := Time("at", text, now)
 		if (err != nil) != (want == "") || err == nil && got.UTC().Format("01-02 15:04:05") != want {
 			t.Errorf("%q: got %v, %v; want %s UTC", text, got, err, want)
+		}
+	}
+}
+
+func FuzzTime(f *testing.F) {
+	f.Add("1 day 2h ago")
+	f.Add("2025/01/31 03:12:00 +0200 EET")
+	now := time.Date(2025, 3, 1, 9, 0, 0, 0, time.UTC)
+	f.Fuzz(func(t *testing.T, text string) {
+		if at, err := Time("at", text, now); err == nil && at.After(now) {
+			t.Errorf("%v is in the future", at)
+		}
+	})
+}
+
+func TestRedact(t *testing.T) {
+	for text, want := range map[string]string{
+		"open -----BEGIN EC PRIVATE KEY-----\nMIG\n-----END EC PRIVATE KEY-----: gone": "open -----BEGIN EC PRIVATE KEY-----***: gone",
+		`"-----BEGIN PRIVATE KEY-----\nMIG`:                                            `"-----BEGIN PRIVATE KEY-----***`,
+		"open LS0tLS1CRUdJTiBQUklW==: gone":                                            "open ***: gone",
+		"parse `postgres://app:s3@c/ret@db/x`: bad":                                    "parse `postgres://app:***@db/x`: bad",
+		"mkdir postgres:/app:s3cret@db":                                                "mkdir postgres:/app:***@db",
+		"user:ann@example.com":                                                         "user:ann@example.com",
+		"redis://:s3cret@db":                                                           "redis://:***@db",
+		`user=app password='a b\'c' host=db`:                                           "user=app password=*** host=db",
+		"https://s3/x?X-Amz-Signature=abc&password=p&a=b":                              "https://s3/x?X-Amz-Signature=***&password=***&a=b",
+		"addr=h%3A1&hop=ABC&v=1":                                                       "addr=h%3A1&hop=***&v=1",
+		"Authorization: Bearer ABCDEFGHIJKLMNOPQRST":                                   "Authorization: Bearer ***",
+		"postgres://app@db:5432/x for ann@example.com":                                 "postgres://app@db:5432/x for ann@example.com",
+		`key "notes/t/ann@example.com": shop=1`:                                        `key "notes/t/ann@example.com": shop=1`,
+	} {
+		if got := Redact(text); got != want {
+			t.Errorf("Redact(%q) = %q, want %q", text, got, want)
+		}
+	}
+}
+
+func TestPathExpandsHomeUnlessItExistsAsWritten(t *testing.T) {
+	t.Setenv("HOME", "/home/ann")
+	t.Chdir(t.TempDir())
+	if err := os.MkdirAll("~/old", 0o700); err != nil {
+		t.Fatal(err)
+	}
+	for text, want := range map[string]string{"~/new": "/home/ann/new", "~/old": "~/old", "~bob/x": "", "~x": "~x", "a/~/b": "a/~/b"} {
+		if got, err := Path("data", text); got != want || (err != nil) != (want == "") {
+			t.Errorf("Path(%q) = %q, %v; want %q", text, got, err, want)
+		}
+	}
+}
+
+func TestReadFileRefuses(t *testing.T) {
+	for path, want := range map[string]string{
+		"/dev/zero":                             "/dev/zero is larger than the limit of 32 MiB",
+		"-----BEGIN PRIVATE KEY----- MIGsecret": "instead of its path",
+		"MIGsecret\nMIGsecret":                  "instead of its path",
+		strings.Repeat("MIGsecret", 20):         "instead of its path",
+	} {
+		if _, err := ReadFile(path); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "MIGsecret") {
+			t.Errorf("ReadFile(%q): %v", path, err)
 		}
 	}
 }

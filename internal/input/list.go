@@ -61,9 +61,17 @@ func Addr(field, text string) (string, error) {
 	host, port, err := net.SplitHostPort(addr)
 	number, badPort := strconv.ParseUint(port, 10, 16)
 	if err != nil || badPort != nil || number == 0 || strings.ContainsAny(host, "/?#@=") || strings.ContainsFunc(host, unicode.IsSpace) {
-		return "", &tenure.InvalidError{Field: field, Value: strconv.Quote(text), Bound: "HOST:PORT with a port from 1 to 65535"}
+		return "", &tenure.InvalidError{Field: field, Value: quoteAddr(text), Bound: "HOST:PORT with a port from 1 to 65535"}
 	}
 	return addr, nil
+}
+
+// quoteAddr quotes a malformed address without the credentials that it may contain.
+func quoteAddr(text string) string {
+	if at := strings.LastIndexByte(text, '@'); at >= 0 {
+		text = "***" + text[at:]
+	}
+	return strconv.Quote(Redact(text))
 }
 
 // Addrs applies [Addr] to each item and drops duplicates.
@@ -85,7 +93,7 @@ func Addrs(field string, items []string) ([]string, error) {
 func Peer(field, item string) (id, addr string, err error) {
 	id, addr, ok := strings.Cut(item, "=")
 	if !ok {
-		return "", "", &tenure.InvalidError{Field: field, Value: strconv.Quote(item), Bound: "ID=HOST:PORT"}
+		return "", "", &tenure.InvalidError{Field: field, Value: quoteAddr(item), Bound: "ID=HOST:PORT"}
 	}
 	addr, err = Addr(field, addr)
 	return strings.TrimSpace(id), addr, err
