@@ -1,0 +1,144 @@
+package load
+
+import (
+	"encoding/binary"
+	"encoding/json"
+	"strings"
+	"time"
+
+	"example.com/tenure"
+)
+
+// A Report is the content of one key. Exactly one of Series, Busiest, Problem and Reply
+// is set.
+type Report struct {
+	// Seq orders a replica's reports of load, of which two exist while one replaces the other.
+	Seq     uint64   `json:"seq,omitempty"`
+	Series  Series   `json:"series,omitempty"`
+	Busiest []Tenant `json:"busiest,omitempty"`
+	Problem *Problem `json:"problem,omitempty"`
+	Reply   *Reply   `json:"reply,omitempty"`
+}
+
+// A Reply is what one replica knows of a tenant that an operator has asked about.
+type Reply struct {
+	Order   string    `json:"id"`
+	Phase   string    `json:"phase,omitempty"` // empty if the replica has no record of the tenant
+	Waiting int       `json:"waiting,omitempty"`
+	Running int       `json:"running,omitempty"`
+	Oldest  []Running `json:"oldest,omitempty"`
+	Error   *Problem  `json:"error,omitempty"`
+}
+
+// Running describes a request that has not returned.
+type Running struct {
+	Route  string `json:"r,omitempty"`
+	Millis int64  `json:"ms"`
+	Stream bool   `json:"stream,omitempty"`
+}
+
+// maxBusiest is how many tenants a report lists, if their names fit.
+const maxBusiest = 8
+
+// Key returns prefix followed by the report as JSON. It drops the least important parts
+// until the key fits.
+func (r Report) Key(prefix string) string {
+	r.Busiest = r.Busiest[:min(len(r.Busiest), maxBusiest)]
+	for {
+		key := new(strings.Builder)
+		key.WriteString(prefix)
+		encoder := json.NewEncoder(key)
+		encoder.SetEscapeHTML(false)
+		_ = encoder.Encode(r) // no field can fail
+		text := strings.TrimSuffix(key.String(), "\n")
+		if excess := len(text) - tenure.MaxKeyBytes; excess <= 0 || !r.shorten(excess) {
+			return text
+		}
+	}
+}
+
+// shorten removes some content, without modifying what r points to.
+func (r *Report) shorten(excess int) bool {
+	switch {
+	case len(r.Series) > 1:
+		r.Series = r.Series[1:]
+	case len(r.Busiest) > 1:
+		r.Busiest = r.Busiest[:len(r.Busiest)-1]
+	case len(r.Busiest) == 1:
+		t := r.Busiest[0]
+		r.Busiest = nil
+		if cut(&t.Name, excess, 16) {
+			r.Busiest = []Tenant{t}
+		}
+	case r.Problem != nil:
+		p := *r.Problem
+		r.Problem = &p
+		return cut(&p.Cause, excess, 40) || cut(&p.Tenant, excess, 16)
+	case r.Reply != nil:
+		reply := *r.Reply
+		r.Reply = &reply
+		if reply.Error != nil {
+			p := *reply.Error
+			if reply.Error = &p; cut(&p.Cause, excess, 120) {
+				return true
+			}
+		}
+		if len(reply.Oldest) == 0 {
+			return reply.Error != nil && cut(&reply.Error.Cause, excess, 16)
+		}
+		reply.Oldest = reply.Oldest[:len(reply.Oldest)-1]
+	default:
+		return false
+	}
+	return true
+}
+
+// cut shortens text by up to excess bytes, and reports whether it was longer than least.
+func cut(text *string, excess, least int) bool {
+	before := len(*text)
+	*text = elide(*text, max(before-excess, least))
+	return before > least
+}
+
+// Parse decodes the end of a key. It ignores fields that it does not know.
+func Parse(text string) (r Report, ok bool) {
+	err := json.Unmarshal([]byte(text), &r)
+	return r, err == nil
+}
+
+// A Series is consecutive samples, the oldest first.
+type Series []Sample
+
+// MarshalJSON encodes each sample as four varints, which is a third of its size as numbers.
+func (s Series) MarshalJSON() ([]byte, error) {
+	var packed []byte
+	for _, sample := range s {
+		packed = binary.AppendUvarint(binary.AppendUvarint(packed, sample.Requests), sample.Errors)
+		for _, d := range []time.Duration{sample.Median, sample.P99} {
+			if d == 0 {
+				packed = append(packed, 0)
+			} else {
+				packed = append(packed, byte(bucketOf(d)))
+			}
+		}
+	}
+	return json.Marshal(packed)
+}
+
+// UnmarshalJSON decodes up to [Samples] samples, and stops at a malformed one.
+func (s *Series) UnmarshalJSON(text []byte) error {
+	var packed []byte
+	err := json.Unmarshal(text, &packed)
+	for *s = nil; len(*s) < Samples; {
+		var fields [4]uint64
+		for i := range fields {
+			var n int
+			if fields[i], n = binary.Uvarint(packed); n <= 0 {
+				return err
+			}
+			packed = packed[n:]
+		}
+		*s = append(*s, Sample{fields[0], fields[1], durationOf(int(fields[2] % buckets)), durationOf(int(fields[3] % buckets))})
+	}
+	return err
+}
