@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/json"
+	"errors"
 	"io"
 	"io/fs"
 	"maps"
@@ -117,13 +118,19 @@ func checkAndAppend(t *testing.T, n *node.Node, store *durable.Store, want map[s
 	must(t, err)
 	defer func() { must(t, f.Close()) }()
 	for tenant, notes := range want {
-		must(t, f.Do(ctx, tenant, func(ctx context.Context, b *notebook) error {
+		work := func(ctx context.Context, b *notebook) error {
 			if !maps.Equal(b.notes, notes) {
 				t.Errorf("%s has %v, want %v", tenant, b.notes, notes)
 			}
 			notes[note] = "new"
 			_, err := b.log.Append(ctx, []byte(`{"`+note+`": "new"}`))
 			return err
-		}))
+		}
+		// The release's replica was killed, and owns its tenants until their leases expire.
+		err := f.Do(ctx, tenant, work)
+		for elsewhere := new(fleet.ElsewhereError); errors.As(err, &elsewhere); err = f.Do(ctx, tenant, work) {
+			time.Sleep(100 * time.Millisecond)
+		}
+		must(t, err)
 	}
 }

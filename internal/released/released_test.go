@@ -64,7 +64,11 @@ func eachRelease(t *testing.T, test func(context.Context, *testing.T, *recording
 			r := &recording{dir: released.Extract(t, release), FormatVersion: 1}
 			check(t, errors.Join(json.Unmarshal(r.file(t, "status.json"), r), json.Unmarshal(r.file(t, "leases.json"), r),
 				json.Unmarshal(r.file(t, "dropped.json"), &r.dropped)))
-			if len(r.Members) != 4 || len(r.Leases) != 11 || r.dropped.Forgotten == 0 {
+			leases := 11
+			if r.FormatVersion >= 2 {
+				leases += 2 // it keeps the records of the dropped keys
+			}
+			if len(r.Members) != 4 || len(r.Leases) != leases || r.dropped.Forgotten == 0 {
 				t.Fatalf("incomplete recording: %+v", r)
 			}
 			synctest.Test(t, func(t *testing.T) {
