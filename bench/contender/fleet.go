@@ -12,10 +12,10 @@ import (
 	"go.etcd.io/etcd/client/v3/concurrency"
 )
 
-// An EtcdFleet is a replica of a service with many tenants as one writes it on etcd
-// in an afternoon: every replica has a key under its session, all watch these keys,
-// rendezvous hashing says who is to serve a tenant, and he campaigns for it with an
-// election of package concurrency, so that two never serve one.
+// An EtcdFleet is one replica of a multi-tenant service on etcd. Each replica keeps a key
+// under its session and watches the keys of the others. Rendezvous hashing selects a
+// tenant's replica, which campaigns for it in an election. A paused replica can believe
+// that it still leads: [EtcdFleet.Fence] detects that.
 type EtcdFleet struct {
 	EtcdFleetConfig
 	client  *clientv3.Client
@@ -45,12 +45,17 @@ type candidacy struct {
 	cancel context.CancelFunc
 	mine   bool // still, or again while it ends
 	serves bool
+	won    clientv3.Cmp  // holds while the latest election is still won
 	opened chan struct{} // closed when it first serves
 	once   sync.Once
 }
 
 // settleTime is for how long members have to be the same before tenants move.
 const settleTime = 100 * time.Millisecond
+
+// EtcdWatchDelay is enough for a new watch to become current. etcd catches up new watches
+// every 100 ms, so an earlier release reaches a waiter late.
+const EtcdWatchDelay = 250 * time.Millisecond
 
 // JoinEtcdFleet starts a replica.
 func JoinEtcdFleet(ctx context.Context, cfg EtcdFleetConfig) (*EtcdFleet, error) {
@@ -156,7 +161,7 @@ func (f *EtcdFleet) rebalance() {
 		mine := !f.leaves && highest(tenant, hashes) == f.Replica
 		if c := f.tenants[tenant]; c != nil {
 			if c.mine = mine; !mine {
-				c.cancel()
+				time.AfterFunc(EtcdWatchDelay, c.cancel) // let the successor queue first
 			}
 		} else if mine {
 			f.stand(tenant)
@@ -182,6 +187,9 @@ func (f *EtcdFleet) campaign(ctx context.Context, tenant string) {
 			time.Sleep(settleTime)
 			continue
 		}
+		f.mu.Lock()
+		f.tenants[tenant].won = clientv3.Compare(clientv3.CreateRevision(e.Key()), "=", e.Rev())
+		f.mu.Unlock()
 		f.Open(tenant)
 		f.set(tenant, true)
 		select {
@@ -225,6 +233,21 @@ func (f *EtcdFleet) Serves(tenant string) (here bool, owner string, changed <-ch
 	}
 	c := f.tenants[tenant]
 	return c != nil && c.serves, highest(tenant, hashes), f.changed
+}
+
+// Fence reports whether this replica still leads the tenant's election. It compares the
+// election's revision in a read-only transaction, which takes a round trip but no commit.
+func (f *EtcdFleet) Fence(ctx context.Context, tenant string) bool {
+	f.mu.Lock()
+	c := f.tenants[tenant]
+	if c == nil {
+		f.mu.Unlock()
+		return false
+	}
+	won := c.won
+	f.mu.Unlock()
+	response, err := f.client.Txn(ctx).If(won).Commit()
+	return err == nil && response.Succeeded
 }
 
 // Wake campaigns for a tenant that is not in Tenants. The channel is closed when

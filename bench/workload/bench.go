@@ -129,7 +129,7 @@ func others(c *cluster.Cluster, but int) (addrs []string) {
 
 // kindOf returns the kind of servers that a system needs.
 func kindOf(system string) string {
-	if system == contender.EtcdOwnLease {
+	if system == contender.EtcdOwnLease || system == etcdSharedLease {
 		return cluster.Etcd
 	}
 	return system

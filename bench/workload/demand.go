@@ -37,7 +37,7 @@ func (b *Bench) demand(ctx context.Context) error {
 	defer servers.close()
 	var waking []*demandService
 	var warm []load
-	for _, system := range b.only(replica.OnDemand, replica.Listed, replica.Etcd, replica.ProtoActor) {
+	for _, system := range b.only(replica.OnDemand, replica.Listed, replica.EtcdFenced, replica.Etcd, replica.ProtoActor) {
 		s, err := b.startDemand(ctx, &servers, system)
 		if err != nil {
 			return fmt.Errorf("%s: %w", system, err)

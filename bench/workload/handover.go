@@ -15,9 +15,6 @@ import (
 	"example.com/tenure/bench/contender"
 )
 
-// handovers is how many of them one round has.
-const handovers = 50
-
 // handover measures how long it takes from the call of a release until the one
 // that waits for the key has it, and for tenure how many commits that is: a lone
 // acquire is one.
@@ -71,7 +68,7 @@ func (h *hand) release(ctx context.Context, g tenure.Grant) error {
 }
 
 // settleTime is long enough for a waiter to be in the queue.
-const settleTime = 20 * time.Millisecond
+const settleTime = contender.EtcdWatchDelay
 
 func (b *Bench) handoverOfTenure(ctx context.Context, c *cluster.Cluster, system string) error {
 	first, err := newHand(c)
@@ -85,7 +82,7 @@ func (b *Bench) handoverOfTenure(ctx context.Context, c *cluster.Cluster, system
 	}
 	defer second.client.Close()
 	var commits, took []time.Duration
-	for range handovers {
+	for range 2 * b.Trials {
 		time.Sleep(settleTime) // what follows is from rest, like the release
 		began := time.Now()
 		g, err := first.acquire(ctx, "handed", time.Minute, 0)
@@ -145,7 +142,7 @@ func (b *Bench) handoverOfEtcd(ctx context.Context, c *cluster.Cluster) error {
 		mutexes[i] = concurrency.NewMutex(session, "/handed")
 	}
 	var took []time.Duration
-	for range handovers {
+	for range 2 * b.Trials {
 		if err := mutexes[0].Lock(ctx); err != nil {
 			return err
 		}

@@ -22,7 +22,7 @@ func (b *Bench) leaderChange(ctx context.Context, c *cluster.Cluster, system, na
 	}
 	defer hand.client.Close()
 	for trial := range b.Trials {
-		time.Sleep(settleTime)
+		time.Sleep(20 * time.Millisecond)
 		leader, err := c.Leader()
 		if err != nil {
 			return err

@@ -14,6 +14,10 @@ import (
 	"example.com/tenure/bench/contender"
 )
 
+// etcdSharedLease attaches all keys of a holder to one lease, as most etcd users do. The
+// keys then expire together.
+const etcdSharedLease = "etcd-shared-lease"
+
 // renewSome measures how much of a core all three servers take together to have
 // a hundred thousand leases with a TTL of ten seconds renewed, by a hundred
 // holders: for etcd by streamed keep-alives. All systems are at it at the same
@@ -26,7 +30,7 @@ func (b *Bench) renewSome(ctx context.Context) error {
 			k.home.Close()
 		}
 	}()
-	for _, system := range b.only(contender.Etcd, contender.Tenure) {
+	for _, system := range b.only(etcdSharedLease, contender.Etcd, contender.Tenure) {
 		c, err := b.start(ctx, kindOf(system))
 		if err != nil {
 			return err
@@ -86,7 +90,7 @@ type keeper struct {
 }
 
 func (k *keeper) begin(ctx context.Context, b *Bench) error {
-	if k.system == contender.Etcd {
+	if k.system != contender.Tenure {
 		return k.beginEtcd(ctx, b)
 	}
 	w, err := hire(ctx, k.home, b.Holders, b.Leases)
@@ -126,7 +130,13 @@ func (k *keeper) beginEtcd(ctx context.Context, b *Bench) error {
 			return err
 		}
 		clients = append(clients, client)
-		ids, err := grantMany(ctx, client, b.Leases*(i+1)/b.Holders-b.Leases*i/b.Holders, calmWorkers, int64(renewTTL/time.Second), false)
+		from, to := b.Leases*i/b.Holders, b.Leases*(i+1)/b.Holders
+		var ids []clientv3.LeaseID
+		if k.system == etcdSharedLease {
+			ids, err = grantShared(ctx, client, from, to)
+		} else {
+			ids, err = grantMany(ctx, client, to-from, calmWorkers, int64(renewTTL/time.Second), false)
+		}
 		if err != nil {
 			return err
 		}
@@ -139,10 +149,27 @@ func (k *keeper) beginEtcd(ctx context.Context, b *Bench) error {
 				for range alive {
 				}
 				if !errors.Is(ctx.Err(), context.Canceled) {
-					ended.Add(1)
+					ended.Add(int64((to - from) / len(ids)))
 				}
 			})
 		}
 	}
 	return nil
+}
+
+// grantShared grants one lease and attaches a range of keys to it.
+func grantShared(ctx context.Context, client *clientv3.Client, from, to int) ([]clientv3.LeaseID, error) {
+	const keysPerTransaction = 100
+	lease, err := client.Grant(ctx, int64(renewTTL/time.Second))
+	if err != nil {
+		return nil, err
+	}
+	for ; from < to && err == nil; from += keysPerTransaction {
+		var puts []clientv3.Op
+		for i := from; i < min(from+keysPerTransaction, to); i++ {
+			puts = append(puts, clientv3.OpPut(leaseKey(i), "", clientv3.WithLease(lease.ID)))
+		}
+		_, err = client.Txn(ctx).Then(puts...).Commit()
+	}
+	return []clientv3.LeaseID{lease.ID}, err
 }

@@ -12,7 +12,7 @@ import (
 )
 
 // An etcdHandler wakes tenants of the etcd contender on their first request. It checks
-// ownership before and after the work, as far as an etcd session allows.
+// its local state before and after the work. EtcdFenced also asks etcd after the work.
 type etcdHandler struct {
 	*service
 	fleet       *contender.EtcdFleet
@@ -52,7 +52,8 @@ func (h *etcdHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	if before, open := h.activations.Load(tenant); open {
 		h.work(slow)
-		if after, _ := h.activations.Load(tenant); after == before {
+		leads := h.System != EtcdFenced || h.fleet.Fence(r.Context(), tenant)
+		if after, _ := h.activations.Load(tenant); leads && after == before {
 			_, _ = io.WriteString(w, before.(string))
 			return
 		}

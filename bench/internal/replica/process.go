@@ -26,6 +26,7 @@ const (
 	OnDemand   = "tenure"
 	Listed     = "tenure-listed"
 	Etcd       = "etcd"
+	EtcdFenced = "etcd-fenced"
 	ProtoActor = "protoactor"
 	Plain      = "net/http"
 	Proxy      = "reverse-proxy"       // httputil.ReverseProxy with its defaults

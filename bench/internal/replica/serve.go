@@ -73,7 +73,7 @@ func (s *service) handler() (http.Handler, error) {
 			names[i] = TenantName(i)
 		}
 		return s.tenure(fleet.Fixed(names...))
-	case Etcd:
+	case Etcd, EtcdFenced:
 		return s.etcd()
 	case ProtoActor:
 		return s.protoActor()
