@@ -26,9 +26,10 @@ type Cluster interface {
 	Watch(o tenure.WatchOptions) (tenure.Watch, error)
 }
 
-// A Config describes a replica of a fleet that serves tenants with a T each.
-// Name and Cluster are required, and Replica and Open but for a gateway: without
-// Open the process serves no tenants, and its handlers pass every request on.
+// A Config describes one replica of a fleet. T is the state of an open tenant.
+//
+// Name and Cluster are required, and Replica is required with Open. A process without
+// Open is a gateway: it owns no tenants and forwards every request.
 type Config[T any] struct {
 	// Name is the fleet's, the same on all its replicas. All its keys start
 	// with it and a slash. At most 64 bytes, without a slash.
@@ -74,9 +75,9 @@ type Config[T any] struct {
 	// If it fails, the result is withheld and the error matches [tenure.ErrUnavailable]
 	// with an unknown outcome. An error that matches [ErrBroken] also reopens the tenant.
 	Sync func(t T, ctx context.Context) error
-	// Close, if it is set, ends what Open began. No request is under way any
-	// more, and the tenant is given up after it returns. If the lease was lost
-	// another replica may have the tenant already.
+	// Close, if set, saves and frees a tenant after its last request. The lease is
+	// released when it returns. After Patience the gate closes, and later writes fail.
+	// If the lease was lost, another replica may already have the tenant.
 	Close func(T) error
 	// Erase, if set, deletes a tenant's data for [Fleet.Delete] in an [OnDemand]
 	// fleet. The tenant is closed, and the lease has a new epoch. Erase must seal
@@ -85,10 +86,9 @@ type Config[T any] struct {
 	// succeed for a tenant without data. ctx is cancelled as for Open.
 	Erase func(ctx context.Context, tenant string, lease *holder.Lease) error
 
-	// Patience is how long a request waits for a tenant that is on its way
-	// between replicas, and how long Close may hold up a tenant that is to go.
-	// Requests under way may for four fifths of it, so that those that wait
-	// meanwhile are served. 0 is DefaultPatience.
+	// Patience is how long a request waits for its tenant, and how long Close may take.
+	// When a tenant has to close, its streams are cancelled after at most 2% of Patience,
+	// and other requests after 80%. 0 is DefaultPatience.
 	Patience time.Duration
 	// OpenTimeout is how long Open may take. Its context ends then, and if it doesn't
 	// return within the Patience after that, another replica gets the tenant when
@@ -117,7 +117,7 @@ type Config[T any] struct {
 	TTL    time.Duration
 	Margin time.Duration
 	Clock  tenure.Clock
-	// Logger hears of what goes wrong and of what moves. nil is silence.
+	// Logger receives failures and moves. With nil, nothing is logged.
 	Logger hclog.Logger
 }
 

@@ -6,15 +6,14 @@ import (
 	"example.com/tenure/internal/fleet/task"
 )
 
-// Drain hands every tenant over to the other replicas, and returns when this one
-// has none. Requests are answered all the time: here, or by passing them on.
-// Close the fleet after it, when no more requests come.
+// Drain hands every tenant over to the other replicas, and returns when this one has
+// none. The replica keeps serving and forwarding requests. Stop the server afterwards,
+// and then call [Fleet.Close].
 //
-// Where no other replica can take them, the tenants are given up: they are
-// served again when one comes. While others warm up for them Drain waits, until none has
-// gone over for longer than a Warm may take: the rest are given up then. One whose Open, Close
-// or requests hang is waited for until its lease has expired, and it can be served elsewhere.
-// When ctx ends Drain returns its error, and what is left goes with Close.
+// Tenants that no replica can take are closed and released. So are the remaining ones
+// if none has moved for longer than a Warm may take. For a tenant whose Open, Close or
+// request hangs, Drain waits until its lease has expired. If ctx is cancelled, Drain
+// returns its error and leaves the remaining tenants to Close.
 //
 // An [OnDemand] tenant that has been idle for a minute is closed instead of moved.
 //

@@ -49,20 +49,18 @@ func (e *ElsewhereError) Error() string {
 	return fmt.Sprintf("%s: served by %s: send the request to %s", e.Tenant, e.Owner.Replica, e.Owner.Addr)
 }
 
-// Do calls work with what Open returned for the tenant, between two looks at its
-// lease: nil says that work returned nil and that nobody else could have served
-// the tenant meanwhile, so that what it did may be acknowledged. While the
-// tenant is on its way to this replica Do waits, at most for the Patience.
+// Do calls work with the tenant's state, between two checks of its lease. After nil, no
+// other replica can have served the tenant meanwhile, so the work may be acknowledged.
+// Do waits for up to Patience while the tenant opens or moves here. It does not forward.
 //
-// The error is an [*ElsewhereError] if another replica serves the tenant, or is to
-// do so because it is new; it
-// matches [ErrNoTenant] if none does because there is no such tenant,
-// [tenure.ErrUnavailable] if nobody served it in time, and [tenure.ErrFenced] if
-// the lease ended while work ran: it may have been done or not then. Else it is
-// what work returned.
+// The error is that of work, or:
+//   - an [*ElsewhereError] if another replica serves the tenant or should open it
+//   - [ErrNoTenant] if there is no such tenant
+//   - [tenure.ErrUnavailable] if it was not served in time, or if Config.Sync failed
+//   - [tenure.ErrFenced] if the lease ended while work ran, whose outcome is then unknown
 //
-// The context that work gets is ctx, ended also with the lease, and when the
-// tenant has to move and has waited for it long enough.
+// The context of work is also cancelled when the lease ends, and when the work delays a
+// close of the tenant for too long.
 func (f *Fleet[T]) Do(ctx context.Context, tenant string, work func(ctx context.Context, t T) error) error {
 	request, err := f.enter(ctx, &local.Query{Tenant: tenant})
 	if err != nil {
