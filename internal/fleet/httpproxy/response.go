@@ -169,6 +169,11 @@ func (a *Response) Header() http.Header { return a.inner.Header() }
 
 // WriteHeader keeps the status.
 func (a *Response) WriteHeader(status int) {
+	if status < 200 { // its header leaves immediately
+		if a.dropped = cmp.Or(a.dropped, a.lease.AssertHeld()); a.dropped != nil {
+			return
+		}
+	}
 	switch {
 	case status == http.StatusSwitchingProtocols:
 		a.sign(false)
@@ -251,7 +256,7 @@ func (a *Response) Flush() { _ = a.FlushError() }
 // Hijack hands the connection over: from then on the request's context alone
 // says that the lease has ended.
 func (a *Response) Hijack() (net.Conn, *bufio.ReadWriter, error) {
-	if err := a.lease.AssertHeld(); err != nil {
+	if err := cmp.Or(a.dropped, a.lease.AssertHeld()); err != nil {
 		return nil, nil, err
 	}
 	conn, data, err := http.NewResponseController(a.inner).Hijack()
