@@ -12,6 +12,7 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -34,7 +35,10 @@ type replicaConfig struct {
 	MaxRunning int
 }
 
-type replicaCounts struct{ Term, Opens uint64 }
+type replicaCounts struct {
+	Term, Opens uint64
+	Delay       time.Duration // the longest wait for the CPU since the previous counts
+}
 
 func must[V any](value V, err error) V {
 	if err != nil {
@@ -56,6 +60,15 @@ func TestMain(m *testing.M) {
 		Name: "load", Cluster: n, Replica: c.ID, Addr: c.Addr, TTL: 3 * time.Second, MaxRunning: c.MaxRunning, Quiet: time.Hour,
 		Open: func(context.Context, string, *holder.Lease) (int, error) { opens.Add(1); return 0, nil },
 	}))
+	var delay atomic.Int64
+	go func() {
+		for {
+			due := time.Now().Add(20 * time.Millisecond)
+			time.Sleep(time.Until(due))
+			runtime.Gosched()
+			delay.Store(max(delay.Load(), int64(time.Since(due))))
+		}
+	}()
 	mux := http.NewServeMux()
 	mux.Handle("/t/{tenant}/{sleep}/{compute}", f.Handle(fleet.PathValue("tenant"), func(_ http.ResponseWriter, r *http.Request, _ int) error {
 		time.Sleep(must(time.ParseDuration(r.PathValue("sleep"))))
@@ -64,7 +77,7 @@ func TestMain(m *testing.M) {
 		return nil
 	}))
 	mux.HandleFunc("/counts", func(w http.ResponseWriter, _ *http.Request) {
-		_ = json.NewEncoder(w).Encode(replicaCounts{n.Status().Term, opens.Load()})
+		_ = json.NewEncoder(w).Encode(replicaCounts{n.Status().Term, opens.Load(), time.Duration(delay.Swap(0))})
 	})
 	go http.Serve(f.Listener(must(net.Listen("tcp", c.Addr))), mux)
 	fmt.Println("ready")
@@ -122,7 +135,7 @@ func (c cluster) counts() (total replicaCounts) {
 		response := must(client.Get("http://" + addr + "/counts"))
 		must(0, json.NewDecoder(response.Body).Decode(&one))
 		response.Body.Close()
-		total.Term, total.Opens = max(total.Term, one.Term), total.Opens+one.Opens
+		total = replicaCounts{max(total.Term, one.Term), total.Opens + one.Opens, max(total.Delay, one.Delay)}
 	}
 	return total
 }
@@ -159,8 +172,8 @@ func disrupts(t *testing.T, maxRunning int, loads map[string]int) bool {
 	all.Wait()
 	time.Sleep(2 * time.Second)
 	after := c.counts()
-	t.Logf("%d new terms, %d reopenings", after.Term-before.Term, after.Opens-before.Opens)
-	return after != before
+	t.Logf("%d new terms, %d reopenings, longest scheduler delay %v", after.Term-before.Term, after.Opens-before.Opens, after.Delay.Round(time.Millisecond))
+	return after.Term != before.Term || after.Opens != before.Opens
 }
 
 func TestLoadCausesNoElectionOrFence(t *testing.T) {
