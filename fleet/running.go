@@ -2,7 +2,6 @@ package fleet
 
 import (
 	"context"
-	"errors"
 	"strconv"
 	"time"
 
@@ -36,28 +35,43 @@ func (c Config[T]) newLimiter() *running.Limiter {
 // It enters first, so that a request takes no slot to be forwarded or to wait for a
 // wake. Without a free slot it waits outside the tenant, where it delays no move.
 func (f *Fleet[T]) enter(ctx context.Context, q *local.Query) (*local.Request[T], error) {
-	request, err := f.tenants.Enter(ctx, q)
-	if err != nil || f.limiter == nil || local.Nested(ctx) { // its caller may hold the last slot
-		return request, err
+	if f.limiter == nil || local.Nested(ctx) { // its caller may hold the last slot
+		return f.tenants.Enter(ctx, q)
 	}
-	if request.Slot = f.limiter.TryAcquire(q.Tenant); request.Slot != nil {
-		return request, nil
+	var slot *running.Slot
+	if !local.IsBackground(ctx) { // leaving closes its tenant again, so it would never get both
+		q.BeforeWait = func() { slot.Release(); slot = nil } // or all waiters would start together
 	}
-	request.Leave()
+	for {
+		request, err := f.tenants.Enter(ctx, q)
+		if err != nil {
+			slot.Release()
+			return nil, err
+		}
+		if slot == nil {
+			slot = f.limiter.TryAcquire(q.Tenant)
+		}
+		if slot != nil {
+			request.Slot = slot
+			return request, nil
+		}
+		request.Leave()
+		if slot, err = f.awaitSlot(ctx, q); err != nil {
+			return nil, err
+		}
+	}
+}
+
+func (f *Fleet[T]) awaitSlot(ctx context.Context, q *local.Query) (*running.Slot, error) {
 	if q.Deadline.IsZero() {
 		q.Deadline = time.Now().Add(f.cfg.Patience)
 	}
 	slot, err := f.limiter.Acquire(ctx, q.Tenant, q.Deadline)
-	if err != nil {
-		if !errors.Is(err, ctx.Err()) {
-			f.metrics.Refused("busy")
-		}
-		return nil, &tenure.UnavailableError{Key: f.keys.Tenant(q.Tenant), Reason: "the replica is at its limit of running requests", Err: err}
+	if err == nil {
+		return slot, nil
 	}
-	if request, err = f.tenants.Enter(ctx, q); err != nil {
-		slot.Release()
-		return nil, err
+	if ctx.Err() == nil {
+		f.metrics.Refused("busy")
 	}
-	request.Slot = slot
-	return request, nil
+	return nil, &tenure.UnavailableError{Key: f.keys.Tenant(q.Tenant), Reason: "the replica is at its limit of running requests", Err: err}
 }

@@ -6,6 +6,8 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -146,6 +148,81 @@ func TestMaxRunningWaitersDelayNoMove(t *testing.T) {
 				t.Errorf("a waiter got %v", err)
 			}
 		}
+	})
+}
+
+// Requests that wait for a slow reopening hold no slots, and keep to the limit afterwards.
+func TestMaxRunningAcrossAReopening(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var opens, running atomic.Int32
+		f, err := fleet.Join(t.Context(), fleet.Config[string]{
+			Name: "f", Cluster: holdertest.NewStore(nil), Replica: "r1", Clock: tenure.MonotonicClock(), MaxRunning: 1,
+			Open: func(context.Context, string, *holder.Lease) (string, error) {
+				if opens.Add(1) == 3 {
+					time.Sleep(3 * time.Second)
+				}
+				return "", nil
+			},
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer f.Close()
+		r := limitedReplica{f, t}
+		r.delay(t.Context(), "a")
+		r.delay(t.Context(), "b")
+		var requests sync.WaitGroup
+		for i := range 10 {
+			requests.Go(func() {
+				err := f.Do(t.Context(), "a", func(context.Context, string) error {
+					if running.Add(1) > 1 {
+						t.Error("two requests run concurrently")
+					}
+					time.Sleep(10 * time.Millisecond)
+					if running.Add(-1); i == 0 {
+						return fleet.ErrBroken
+					}
+					return nil
+				})
+				if err != nil && i > 0 {
+					t.Error(err)
+				}
+			})
+			synctest.Wait()
+		}
+		time.Sleep(500 * time.Millisecond)
+		if d := r.delay(t.Context(), "b"); d != 0 || opens.Load() != 3 {
+			t.Errorf("another tenant waited for %v, after %d calls of Open", d, opens.Load())
+		}
+		requests.Wait()
+	})
+}
+
+// A background call closes its tenant when it leaves, also to wait for a slot.
+func TestMaxRunningServesBackgroundCalls(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, err := fleet.Join(t.Context(), fleet.Config[string]{
+			Name: "f", Cluster: holdertest.NewStore(nil), Replica: "r1", Clock: tenure.MonotonicClock(), MaxRunning: 1,
+			Tenants: fleet.OnDemand(fleet.Demand{}),
+			Open:    func(context.Context, string, *holder.Lease) (string, error) { return "", nil },
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer f.Close()
+		ctx, cancel := context.WithCancel(t.Context())
+		var load sync.WaitGroup
+		for range 3 {
+			load.Go(func() {
+				for ctx.Err() == nil {
+					_ = f.Do(ctx, "hot", func(context.Context, string) error { time.Sleep(10 * time.Millisecond); return nil })
+				}
+			})
+		}
+		time.Sleep(time.Second)
+		limitedReplica{f, t}.delay(fleet.Background(ctx), "asleep")
+		cancel()
+		load.Wait()
 	})
 }
 

@@ -17,6 +17,8 @@ type Query struct {
 	Route    string    // the kind of request, such as an HTTP pattern or a gRPC method
 	Deadline time.Time // for waiting; if zero, the first wait sets it from Patience
 
+	BeforeWait func() // if set, Enter calls it before each wait
+
 	waiting time.Time // when the request first had to wait
 	attempt *attempt  // the latest attempt to open the tenant that the request waited for
 	current bool      // the attempt began after the request, so its refusal applies
@@ -87,6 +89,9 @@ func (s *Tenants[T]) Enter(ctx context.Context, q *Query) (*Request[T], error) {
 
 // await waits for a change, at most until the query's deadline.
 func (s *Tenants[T]) await(ctx context.Context, q *Query, changed <-chan struct{}) error {
+	if q.BeforeWait != nil {
+		q.BeforeWait()
+	}
 	if q.Deadline.IsZero() {
 		q.Deadline = time.Now().Add(s.Work.Patience)
 	}
