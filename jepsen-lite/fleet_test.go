@@ -98,11 +98,23 @@ func (o *outcome) lacks(t *testing.T, name string) bool {
 	return true
 }
 
-// Seeds of toyRun.
-const (
-	killsAll    = 92  // with kills only: all three at once, three times
-	pausesOwner = 592 // with pauses only: the owner, five times for longer than a TTL
-)
+// The toy's file lock never expires, so a paused owner has no successor.
+func TestRunWithoutTakeoverIsUnknown(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow; run without -short")
+	}
+	t.Parallel()
+	c := toyRun(t, noDefect, 1, plan.PauseHolder)
+	c.Duration, c.Available = time.Second, 3*time.Second
+	b := &book{name: t.Name()}
+	r := jepsenlite.Run(b, c)
+	if r == nil || r.Judgement.Verdict != check.Unknown || !strings.Contains(b.errs.String(), check.AimedTakeovers) {
+		t.Errorf("%s%s", &b.logs, &b.errs)
+	}
+	if !strings.Contains(b.logs.String(), "late-write: a key was not served: no replica took over k") {
+		t.Errorf("the cause is missing: %s", &b.logs)
+	}
+}
 
 // A fleet that is right passes, also where the broken ones don't, and the
 // checkers did look.
@@ -111,7 +123,8 @@ func TestRightFleet(t *testing.T) {
 		t.Skip("slow; run without -short")
 	}
 	for name, o := range together(t, map[string]jepsenlite.Config{
-		"all": toyRun(t, noDefect, 3), "kill": toyRun(t, noDefect, killsAll, plan.KillHolder), "pause": toyRun(t, noDefect, pausesOwner, plan.PauseHolder),
+		"links": toyRun(t, noDefect, 3, slices.DeleteFunc(jepsenlite.FleetFaults(), func(kind string) bool { return kind == plan.PauseHolder })...),
+		"kill":  toyRun(t, noDefect, 1, plan.KillHolder),
 	}) {
 		if o.lacks(t, name) {
 			continue
@@ -139,9 +152,9 @@ func TestBrokenFleets(t *testing.T) {
 	}
 	configs := make(map[string]jepsenlite.Config)
 	for defect := range by {
-		configs[defect] = toyRun(t, defect, killsAll, plan.KillHolder)
+		configs[defect] = toyRun(t, defect, 1, plan.KillHolder)
 	}
-	configs[noGate] = toyRun(t, noGate, pausesOwner, plan.PauseHolder)
+	configs[noGate] = toyRun(t, noGate, 1, plan.PauseHolder)
 	for defect, o := range together(t, configs) {
 		if o.lacks(t, defect) {
 			continue

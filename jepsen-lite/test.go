@@ -4,9 +4,12 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"flag"
 	"fmt"
+	"io"
 	"maps"
 	"math/rand/v2"
+	"net"
 	"os"
 	"os/signal"
 	"path/filepath"
@@ -19,6 +22,7 @@ import (
 
 	"example.com/tenure"
 	"example.com/tenure/internal/input"
+	"example.com/tenure/internal/rerun"
 	"example.com/tenure/jepsen-lite/check"
 	"example.com/tenure/jepsen-lite/fleet"
 	"example.com/tenure/jepsen-lite/history"
@@ -65,11 +69,18 @@ type Config struct {
 	Ports    int      // at which each replica listens: 1 to 9, default 1
 	Keys     []string // that are written to, default k1 to k4
 
+	// Relays names the other servers that replicas use, as HOST:PORT. A replica that
+	// dials the address in [Replica.Relays] instead gets network faults on that link.
+	// Use the name "cluster" for a standalone lease cluster. Any other server is
+	// treated as a store, whose relay holds a paused owner's writes in flight.
+	Relays map[string]string
+
 	// TTL is that of the fleet's leases: how long faults have to stand to
 	// matter goes by it.
 	TTL time.Duration
-	// Duration is how long faults come and go, default 30 s. Starting the fleet
-	// and its recovery come on top.
+	// Duration is about how long faults are injected, default 30 s. It includes the
+	// aimed scenarios, which wait for takeovers and can take longer. Starting the
+	// fleet and its recovery come on top.
 	Duration time.Duration
 	// Available is how soon after the last fault every key has to take a write
 	// again, default three TTLs and 10 s.
@@ -84,8 +95,8 @@ type Config struct {
 	// Rate is how many requests are made a second, default 100.
 	Rate int
 
-	// Faults are the kinds that may strike, of [FleetFaults]; default all. Each
-	// seed draws which of them exist in its run.
+	// Faults are the kinds that may strike, of [FleetFaults]; default all. The
+	// aimed scenarios use all of them, and the seed selects some for random faults.
 	Faults []string
 	// Seed is what everything is drawn from; 0 draws a new one.
 	Seed uint64
@@ -153,8 +164,13 @@ func (c *Config) validate() error {
 			return invalid("Faults", kind, "of %q", FleetFaults())
 		}
 	}
+	for name, addr := range c.Relays {
+		if _, _, err := net.SplitHostPort(addr); err != nil {
+			return invalid("Relays", name+"="+addr, "NAME=HOST:PORT")
+		}
+	}
 	return (&plan.Plan{
-		Version: plan.Version, Arena: plan.Fleet, Replicas: c.Replicas, Keys: len(c.Keys), Names: c.Keys, TTL: plan.Duration(c.TTL),
+		Version: 2, Arena: plan.Fleet, Relays: slices.Sorted(maps.Keys(c.Relays)), Replicas: c.Replicas, Keys: len(c.Keys), Names: c.Keys, TTL: plan.Duration(c.TTL),
 		Safety: plan.Duration(c.Duration), Available: plan.Duration(c.Available),
 	}).Validate()
 }
@@ -171,7 +187,7 @@ func prepare(t T, c Config) (*run, error) {
 		if r.given, err = plan.ReadFile(path); err != nil {
 			return nil, err
 		}
-		c.Seed, c.Duration, c.Available = r.given.Seed, time.Duration(r.given.Safety), time.Duration(r.given.Available)
+		c = c.replaying(r.given)
 	} else if err := c.environment(); err != nil {
 		return nil, err
 	}
@@ -184,7 +200,12 @@ func prepare(t T, c Config) (*run, error) {
 	if err := r.fitsInto(t); err != nil {
 		return nil, err
 	}
-	return r, r.makeFolder()
+	if err := r.makeFolder(); err != nil {
+		return nil, err
+	}
+	pattern := "^" + strings.ReplaceAll(regexp.QuoteMeta(t.Name()), "/", "$/^") + "$"
+	r.replay = fmt.Sprintf("%s=%s go test -count=1 -run %s .", EnvPlan, input.ShellQuote(filepath.Join(r.dir, PlanFile)), input.ShellQuote(pattern))
+	return r, rerun.Save(r.dir, "go", "test", "-count=1", "-timeout=0", "-run", pattern, ".")
 }
 
 // fitsInto reports a test that would be over before the run is, as go test has
@@ -233,8 +254,8 @@ type T interface {
 
 // Run puts a fleet under faults, judges what its clients saw, and marks the
 // test as failed if that breaks a promise, if nobody can know whether it does,
-// or if the run could not be carried out. It prints the seed first, then the
-// plan, and the verdict with the command that repeats it last. It blocks until
+// or if the run could not be carried out. It prints the seed, progress under
+// go test -v, and a report that starts with a summary and the replay command. It blocks until
 // the fleet has been killed and nothing of the run is left, and returns the
 // report, nil if there is none.
 func Run(t T, c Config) *report.Report {
@@ -248,27 +269,68 @@ func Run(t T, c Config) *report.Report {
 	// Processes that are left behind by an interrupt would be the user's.
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
+	// Without -v the log appears only at the end, and then the summary comes first.
+	var progress strings.Builder
+	r.logf = func(format string, args ...any) { fmt.Fprintf(&progress, format+"\n", args...) }
+	if v := flag.Lookup("test.v"); v != nil && v.Value.String() != "false" {
+		r.logf = func(format string, args ...any) { t.Logf("jepsen-lite: "+format, args...) }
+	}
 	rep, err := r.do(ctx)
+	var text strings.Builder
+	if rep != nil {
+		err = errors.Join(err, rep.Text(&text))
+	}
+	if text.Len()+progress.Len() > 0 {
+		t.Logf("jepsen-lite:\n%s%s", &text, &progress)
+	}
 	r.end(rep, err)
 	return rep
 }
 
-// A run is one call of Run.
+// RunFleet is [Run] for a program that is not a test. It runs p, or a plan generated
+// from c if p is nil, in o.Dir, and ignores Config.Dir and the environment. It writes
+// progress to o.Out, and returns the report without printing it. A report together
+// with an error covers a run that did not finish its plan.
+func RunFleet(ctx context.Context, c Config, p *plan.Plan, o Options) (*report.Report, error) {
+	r := &run{given: p, replay: o.Replay, logf: func(format string, args ...any) { say(o.Out, format+"\n", args...) }}
+	var err error
+	if r.cfg, err = c.replaying(p).fill(); err != nil {
+		return nil, err
+	}
+	if r.dir, err = filepath.Abs(o.Dir); err != nil {
+		return nil, err
+	}
+	if _, err := os.Stat(filepath.Join(r.dir, PlanFile)); err == nil {
+		return nil, fmt.Errorf("%s already holds a run: remove it or choose another directory", o.Dir)
+	}
+	return r.do(ctx)
+}
+
+// replaying returns c with the values that a saved plan determines, unless p is nil.
+func (c Config) replaying(p *plan.Plan) Config {
+	if p != nil {
+		c.Seed, c.Duration, c.Available = p.Seed, time.Duration(p.Safety), time.Duration(p.Available)
+	}
+	return c
+}
+
+// A run is one call of Run or RunFleet.
 type run struct {
-	t     T
-	cfg   Config
-	given *plan.Plan // to be carried out again, nil if one is to be drawn
-	dir   string
-	own   bool // the folder is temporary
+	t      T // nil in RunFleet
+	logf   func(format string, args ...any)
+	cfg    Config
+	given  *plan.Plan // to be carried out again, nil if one is to be drawn
+	dir    string
+	own    bool   // the folder is temporary
+	replay string // the shell command that runs the plan again
 }
 
 // do starts the fleet, carries the plan out and judges it. Both a report and an
 // error mean that the run was judged as far as it went.
 func (r *run) do(ctx context.Context) (*report.Report, error) {
-	r.t.Helper()
 	a, err := fleet.Open(ctx, fleet.Config{
 		Adapter: r.cfg.Fleet, Replicas: r.cfg.Replicas, Ports: r.cfg.Ports, Keys: r.cfg.Keys,
-		Timeout: r.cfg.Timeout, Rate: r.cfg.Rate, Dir: r.dir, Kinds: r.cfg.Faults, Start: r.cfg.Start,
+		Timeout: r.cfg.Timeout, Rate: r.cfg.Rate, Dir: r.dir, Kinds: r.cfg.Faults, Start: r.cfg.Start, Relays: r.cfg.Relays,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("start the fleet: %w", err)
@@ -278,18 +340,12 @@ func (r *run) do(ctx context.Context) (*report.Report, error) {
 	if !begun {
 		return nil, err
 	}
-	var out strings.Builder
-	rep, judging := Judge(filepath.Join(r.dir, HistoryFile), r.dir, &out)
-	if judging != nil {
-		return nil, errors.Join(err, judging)
-	}
-	r.t.Logf("jepsen-lite:\n%s", out.String())
-	return rep, err
+	rep, judging := Judge(filepath.Join(r.dir, HistoryFile), r.dir, io.Discard)
+	return rep, errors.Join(err, judging)
 }
 
 // carry reports whether there is a history.
 func (r *run) carry(ctx context.Context, a *fleet.Arena) (begun bool, err error) {
-	r.t.Helper()
 	p := r.plan(a)
 	if err := p.WriteFile(filepath.Join(r.dir, PlanFile)); err != nil {
 		return false, err
@@ -298,17 +354,18 @@ func (r *run) carry(ctx context.Context, a *fleet.Arena) (begun bool, err error)
 	if err != nil {
 		return false, err
 	}
-	r.t.Logf("jepsen-lite: %d replicas, %d keys, TTL %v, %d faults of %q in %v; plan %s", p.Replicas, p.Keys, p.TTL, len(p.Faults), p.Kinds, p.Safety, filepath.Join(r.dir, PlanFile))
-	if len(p.Faults) == 0 && len(p.Kinds) > 0 {
-		r.t.Logf("jepsen-lite: warning: no fault fits into %v: set Duration to at least 5 TTLs", p.Safety)
+	r.logf("%d replicas, %d keys, TTL %v, %d aimed scenarios, then %d faults of %q in %v; plan %s",
+		p.Replicas, p.Keys, p.TTL, len(p.Aimed), len(p.Faults), p.Kinds, p.Safety, filepath.Join(r.dir, PlanFile))
+	if len(p.Faults)+len(p.Aimed) == 0 && len(p.Kinds) > 0 {
+		r.logf("warning: no fault fits into %v: set Duration to at least 5 TTLs", p.Safety)
 	}
 	for _, kind := range slices.Sorted(maps.Keys(a.Off())) {
-		r.t.Logf("jepsen-lite: fault %s is off: %s", kind, a.Off()[kind])
+		r.logf("fault %s is off: %s", kind, a.Off()[kind])
 	}
 	terms := p.Terms()
-	terms.Replay = r.replay()
+	terms.Replay = r.replay
 	w.Tell = func(now history.Progress) {
-		r.t.Logf("jepsen-lite: %v  %d operations, %d ownership changes, %d faults", now.Elapsed.Round(100*time.Millisecond), now.Operations, now.Changes, now.Faults)
+		r.logf("%v  %d operations, %d ownership changes, %d faults", now.Elapsed.Round(100*time.Millisecond), now.Operations, now.Changes, now.Faults)
 	}
 	return true, errors.Join(a.Carry(ctx, p, w, *terms), w.Close())
 }
@@ -319,14 +376,8 @@ func (r *run) plan(a *fleet.Arena) *plan.Plan {
 	}
 	return plan.Draw(r.cfg.Seed, plan.Options{Safety: r.cfg.Duration, Service: &plan.Service{
 		Replicas: r.cfg.Replicas, Keys: r.cfg.Keys, TTL: r.cfg.TTL, Available: r.cfg.Available,
-		Can: a.Kinds(), Owners: a.Owners(), Lists: a.Lists(),
+		Can: a.Kinds(), Owners: a.Owners(), Lists: a.Lists(), Aimed: true, Relays: slices.Sorted(maps.Keys(r.cfg.Relays)),
 	}})
-}
-
-// replay returns the command that carries out the plan again.
-func (r *run) replay() string {
-	pattern := "^" + strings.ReplaceAll(regexp.QuoteMeta(r.t.Name()), "/", "$/^") + "$"
-	return fmt.Sprintf("%s=%s go test -count=1 -run %s .", EnvPlan, input.ShellQuote(filepath.Join(r.dir, PlanFile)), input.ShellQuote(pattern))
 }
 
 // end tells the verdict, and fails the test unless it is good.
@@ -357,7 +408,7 @@ func (r *run) end(rep *report.Report, err error) {
 	if rep != nil {
 		verdict = string(rep.Judgement.Verdict)
 	}
-	t.Logf("jepsen-lite: seed %d: verdict: %s; the run is in %s; again: %s", r.cfg.Seed, verdict, r.dir, r.replay())
+	t.Logf("jepsen-lite: seed %d: verdict: %s; the run is in %s; again: %s", r.cfg.Seed, verdict, r.dir, r.replay)
 }
 
 func reasons(rep *report.Report) string {

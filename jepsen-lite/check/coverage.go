@@ -83,7 +83,7 @@ func Cover(h *history.History) []Covered {
 	for _, name := range Rows {
 		table = append(table, Covered{name, seen[name], h.Terms.Coverage[name]})
 	}
-	return table
+	return append(table, coverAimed(h)...)
 }
 
 // pauses are the faults that let a replica stand still.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"example.com/tenure/jepsen-lite/history"
@@ -79,7 +80,7 @@ func (f *Finding) lost(c *copies, t *copyTenure, look *history.Op) {
 		Rule: "W2", Claim: ClaimB, Key: c.key, From: w.Return, To: look.Return,
 		Sentence: fmt.Sprintf("write %d of %s, acknowledged by %s by %s, is missing from what %s %s from %s to %s",
 			missing[0], c.key, by(w), at(w.Return), by(look), didLook(look), at(look.Call), at(look.Return)),
-		Amount: fmt.Sprintf("%d acknowledged writes missing: %v", len(missing), history.SetOf(missing...)),
+		Amount: fmt.Sprintf("%d acknowledged writes missing: %v", len(missing), ranges(history.SetOf(missing...))),
 	}, w.Complete, look.Invoke, look.Complete)
 }
 
@@ -122,7 +123,7 @@ func (f *Finding) twice(c *copies, look *history.Op) {
 	v := look.Complete.Twice[0].First
 	c.told.Add(v)
 	f.violate(Violation{
-		Rule: "W7", Claim: ClaimB, Key: c.key, Amount: fmt.Sprintf("values more than once: %v", look.Complete.Twice),
+		Rule: "W7", Claim: ClaimB, Key: c.key, Amount: fmt.Sprintf("values more than once: %v", ranges(look.Complete.Twice)),
 		Sentence: fmt.Sprintf("%s %s write %d of %s more than once by %s", by(look), didLook(look), v, c.key, at(look.Return)),
 	}, look.Complete)
 }
@@ -193,6 +194,12 @@ func by(op *history.Op) string {
 		return who
 	}
 	return fmt.Sprintf("%s at epoch %d", who, epoch)
+}
+
+// ranges writes a set as in "134, 151-154".
+func ranges(s history.Set) string {
+	text, _ := s.MarshalText() // never fails
+	return strings.ReplaceAll(string(text), ",", ", ")
 }
 
 func didLook(op *history.Op) string {

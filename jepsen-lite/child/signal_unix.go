@@ -4,7 +4,13 @@ package child
 
 import "syscall"
 
-func (c *Child) kill() error    { return c.send(syscall.SIGKILL) }
+func (c *Child) kill() error {
+	if err := c.send(syscall.SIGKILL); err != syscall.ESRCH { // which means that it has just exited
+		return err
+	}
+	return nil
+}
+
 func (c *Child) stop() error    { return c.send(syscall.SIGSTOP) }
 func (c *Child) proceed() error { return c.send(syscall.SIGCONT) }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -16,17 +17,18 @@ import (
 	"example.com/tenure/jepsen-lite/relay"
 )
 
-// A Config says which fleet is put under faults. All fields are required.
+// A Config says which fleet is put under faults. All fields but Relays are required.
 type Config struct {
 	Adapter  Adapter
-	Replicas int           // 1 to MaxReplicas
-	Ports    int           // at which each replica listens
-	Keys     []string      // that clients write to
-	Timeout  time.Duration // of one request of a client
-	Rate     int           // requests a second, of all clients together
-	Dir      string        // for the replicas' data and logs
-	Kinds    []string      // of faults that are wanted
-	Start    time.Duration // within which the fleet has to serve all keys
+	Replicas int               // 1 to MaxReplicas
+	Ports    int               // at which each replica listens
+	Keys     []string          // that clients write to
+	Timeout  time.Duration     // of one request of a client
+	Rate     int               // requests a second, of all clients together
+	Dir      string            // for the replicas' data and logs
+	Kinds    []string          // of faults that are wanted
+	Start    time.Duration     // within which the fleet has to serve all keys
+	Relays   map[string]string // HOST:PORT by name, of servers that replicas reach through relays
 }
 
 // An Arena is a fleet that runs. Its methods are for one goroutine.
@@ -105,15 +107,19 @@ func (a *Arena) Lists() bool { return a.lists }
 func (a *Arena) Close() error {
 	ctx, cancel := context.WithTimeout(context.Background(), stopTime)
 	defer cancel()
-	var failed error
-	for _, r := range a.replicas {
-		if err := a.kill(ctx, r); err != nil && !errors.Is(err, errors.ErrUnsupported) {
-			failed = errors.Join(failed, fmt.Errorf("at the end: %w", err))
-		}
+	failed := make([]error, len(a.replicas))
+	var kills sync.WaitGroup
+	for i, r := range a.replicas {
+		kills.Go(func() {
+			if err := a.kill(ctx, r); err != nil && !errors.Is(err, errors.ErrUnsupported) {
+				failed[i] = fmt.Errorf("at the end: %w", err)
+			}
+		})
 	}
+	kills.Wait()
 	a.asking.Wait()
 	a.release()
-	return errors.Join(failed, a.relays.Close())
+	return errors.Join(append(failed, a.relays.Close())...)
 }
 
 func (a *Arena) start(ctx context.Context, r Replica) error {
@@ -169,7 +175,7 @@ func (a *Arena) eachKey(ctx context.Context, do func(context.Context, Replica, s
 	var keys sync.WaitGroup
 	for i, key := range a.cfg.Keys {
 		keys.Go(func() {
-			for try := i; ; try++ {
+			for try := 0; ; try++ { // keys that start at one replica make it a better target
 				r := a.replicas[try%len(a.replicas)]
 				err := do(ctx, r, key)
 				if err == nil {
@@ -243,10 +249,10 @@ func (a *Arena) can(ctx context.Context, kind string) (why string, err error) {
 		return a.try(ctx, kind, s.Kill, s.Start, func() error { return shows(ctx, s, last, nemesis.Gone) })
 	case kind == plan.PauseHolder:
 		return a.try(ctx, kind, s.Pause, s.Resume, func() error { return shows(ctx, s, last, nemesis.Stopped) })
-	case len(a.replicas) == 1:
+	case len(a.replicas) == 1 && len(a.cfg.Relays) == 0:
 		return "a single replica has no links", nil
 	case a.relays.Made() == 0:
-		return "no replica has dialed an address of Peer.Dial, where network faults are injected", nil
+		return "no replica has dialed an address of Peer.Dial or Replica.Relays, where network faults are injected", nil
 	}
 	return "", nil
 }
@@ -321,7 +327,12 @@ func (a *Arena) suits(p *plan.Plan) error {
 	case !slices.Equal(p.Names, a.cfg.Keys):
 		return invalid("keys", p.Names, "those of the fleet, %q", a.cfg.Keys)
 	}
-	for _, kind := range p.Kinds {
+	for _, name := range p.Relays {
+		if _, ok := a.cfg.Relays[name]; !ok {
+			return invalid("relays", name, "one of the fleet's, %q", slices.Sorted(maps.Keys(a.cfg.Relays)))
+		}
+	}
+	for _, kind := range p.Needs() {
 		if !slices.Contains(a.kinds, kind) {
 			return invalid("kinds", kind, "one that the adapter supports, %q", a.kinds)
 		}
@@ -331,17 +342,21 @@ func (a *Arena) suits(p *plan.Plan) error {
 
 func (a *Arena) phases(ctx context.Context, p *plan.Plan) error {
 	defer a.asking.Wait()
+	a.rec.write(history.Event{Kind: history.Phase, F: history.PhaseSafety})
+	if err := a.aim(ctx, p); err != nil {
+		return fmt.Errorf("run the scenario %w", err)
+	}
 	loading, quiet := context.WithCancel(ctx)
 	var load sync.WaitGroup
 	defer load.Wait()
 	defer quiet()
 	load.Go(func() { a.load(loading, p.Seed) })
-	a.rec.write(history.Event{Kind: history.Phase, F: history.PhaseSafety})
 	n := nemesis.Nemesis{Plan: p, Arena: newTarget(a), Links: a.relays}
 	if err := n.Strike(ctx); err != nil {
 		return fmt.Errorf("inject a fault: %w", err)
 	}
 	a.rec.write(history.Event{Kind: history.Phase, F: history.PhaseLiveness})
+	load.Go(func() { a.watchStalls(loading) })
 	a.recovered(ctx, time.Duration(p.Available))
 	quiet()
 	load.Wait()

@@ -127,10 +127,13 @@ type recorder struct {
 	out    *history.Writer   // nil until it is open
 	err    error             // the first one
 	reigns map[string]uint64 // by key: the newest epoch of an answer
+	owners map[string]string // by key: the likely owner at that epoch
 	newest string            // the owner that the newest answer under a key's newest epoch told
 }
 
-func newRecorder() *recorder { return &recorder{begun: time.Now(), reigns: make(map[string]uint64)} }
+func newRecorder() *recorder {
+	return &recorder{begun: time.Now(), reigns: make(map[string]uint64), owners: make(map[string]string)}
+}
 
 func (r *recorder) now() time.Duration { return time.Since(r.begun) }
 
@@ -141,12 +144,15 @@ func (r *recorder) id() uint64 {
 	return r.ids
 }
 
-// write records an event that happens now.
+// write records an event, which happens now unless it has a time.
 func (r *recorder) write(e history.Event) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	e.T = r.now()
+	e.T = cmp.Or(e.T, r.now())
 	if e.Kind == history.OK && e.Epoch >= r.reigns[e.Key] && e.Epoch > 0 {
+		if e.Owner != "" || e.Epoch > r.reigns[e.Key] {
+			r.owners[e.Key] = cmp.Or(e.Owner, e.Node)
+		}
 		r.reigns[e.Key], r.newest = e.Epoch, cmp.Or(e.Owner, r.newest)
 	}
 	if r.out == nil {
@@ -180,6 +186,14 @@ func (r *recorder) tellsEpochs() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return len(r.reigns) > 0
+}
+
+// latest returns the highest epoch that was reported for a key, and its likely owner.
+// Unless responses name the owner, that is the first replica that responded with the epoch.
+func (r *recorder) latest(key string) Ack {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return Ack{Epoch: r.reigns[key], Owner: r.owners[key]}
 }
 
 // owner returns the replica that owned a key not long ago, "" if nobody knows.

@@ -78,6 +78,9 @@ type Replica struct {
 	Listen []string
 	// Peers are all replicas, this one included.
 	Peers []Peer
+	// Relays has the address that this replica must dial for each server in the
+	// configuration's Relays.
+	Relays map[string]string
 }
 
 // A Peer is a replica of the fleet as another one sees it.
@@ -203,6 +206,14 @@ func makeReplicas(c Config, addrs []string, relays *relay.Net) ([]Replica, error
 			}
 		}
 		relays.Place(name, r.Listen...)
+		r.Relays = make(map[string]string)
+		for server, addr := range c.Relays {
+			relays.Place(server, addr)
+			var err error
+			if r.Relays[server], err = relays.Address(name, server, 0); err != nil {
+				return nil, err
+			}
+		}
 	}
 	return replicas, introduce(replicas, relays)
 }

@@ -105,10 +105,10 @@ func (n *Nemesis) fault(ctx context.Context, f *plan.Fault, over time.Time) erro
 		targets := n.resolve(f.Targets)
 		return n.stand(ctx, f, targets, time.Now().Add(time.Duration(f.For)), func(ctx context.Context) (Heal, error) {
 			if f.OfLinks() {
-				return n.strikeLinks(ctx, f, targets)
+				return n.StrikeLinks(ctx, f, targets)
 			}
 			if f.Kind == plan.Unreachable {
-				return n.strikeLinks(ctx, &plan.Fault{Kind: plan.Partition}, n.linksToPorts(targets))
+				return n.StrikeLinks(ctx, &plan.Fault{Kind: plan.Partition}, n.linksToPorts(targets))
 			}
 			return n.Arena.Take(ctx, f, targets)
 		})
@@ -192,8 +192,8 @@ func (n *Nemesis) linksToPorts(hosts []string) []string {
 	return links
 }
 
-// strikeLinks takes a fault of links, all at once, and heals it likewise.
-func (n *Nemesis) strikeLinks(ctx context.Context, f *plan.Fault, links []string) (Heal, error) {
+// StrikeLinks injects a fault into all links concurrently. It uses only n.Links.
+func (n *Nemesis) StrikeLinks(ctx context.Context, f *plan.Fault, links []string) (Heal, error) {
 	return together(links, func(link string) (Heal, error) {
 		from, to, _ := plan.Ends(link)
 		return n.Links.Strike(ctx, f, from, to)

@@ -31,6 +31,8 @@ type Service struct {
 	Can            []string // kinds of faults that its replicas can take, of which the seed draws some
 	Owners         bool     // its answers tell the owner and the epoch
 	Lists          bool     // it can be read
+	Aimed          bool     // start with aimed scenarios, which take part of Options.Safety
+	Relays         []string // see [Plan.Relays]
 }
 
 // Draw makes the plan of a seed. The same seed and options give the same plan
@@ -128,6 +130,12 @@ func (d *drawing) fleet() {
 	p, s := d.plan, d.service
 	p.Replicas, p.Keys, p.Names = s.Replicas, len(s.Keys), s.Keys
 	p.TTL, p.Available = Duration(s.TTL), Duration(s.Available)
+	if p.Relays = s.Relays; len(p.Relays) > 0 {
+		p.Version = aimedVersion
+	}
+	if s.Aimed {
+		d.aim()
+	}
 	d.swarm(nil, s.Can)
 	// A schedule ends at the first fault that does not fit, so it can be empty.
 	for try := 0; try < 100 && len(p.Kinds) > 0 && len(p.Faults) == 0; try++ {
@@ -145,6 +153,9 @@ func (d *drawing) fleet() {
 	}
 	if s.Owners && lapses >= 3 && p.Replicas > 1 {
 		p.Coverage[check.Successions] = 1
+	}
+	if s.Aimed {
+		p.requireTakeovers()
 	}
 }
 
@@ -203,6 +214,9 @@ func (d *drawing) faults() {
 		pause = min(pause, time.Duration(p.TTL))
 	}
 	at := time.Duration(p.TTL)
+	if len(p.Aimed) > 0 {
+		at = 0 // the keys have owners already
+	}
 	for {
 		at += d.between(pause/3, pause*3)
 		k := d.kind()

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"regexp"
 
 	"example.com/tenure/internal/input"
 )
@@ -68,18 +69,47 @@ func readFile[P any](path string, parse func([]byte) (*P, error)) (*P, error) {
 }
 
 func decodeStrict[P any](text []byte, p *P) error {
-	d := json.NewDecoder(bytes.NewReader(input.TrimBOM(text)))
+	text = input.TrimBOM(text)
+	d := json.NewDecoder(bytes.NewReader(text))
 	d.DisallowUnknownFields()
 	if err := d.Decode(p); errors.Is(err, io.EOF) {
 		return errors.New("the plan is empty")
 	} else if err != nil {
-		return err
+		return withLine(text, err)
 	}
 	if _, err := d.Token(); !errors.Is(err, io.EOF) {
 		return errors.New("more than one object")
 	}
 	return nil
 }
+
+// withLine adds the line number to a JSON error, if the error has a position.
+func withLine(text []byte, err error) error {
+	var syntax *json.SyntaxError
+	var mismatch *json.UnmarshalTypeError
+	offset, hint := -1, ""
+	if errors.As(err, &syntax) {
+		offset = min(int(syntax.Offset), len(text))
+		if trailingComma.Match(text[:offset]) {
+			hint = ": remove the comma before it"
+		}
+	} else if errors.As(err, &mismatch) {
+		offset = min(int(mismatch.Offset), len(text))
+	} else if errors.Is(err, io.ErrUnexpectedEOF) {
+		offset = len(bytes.TrimRight(text, " \t\r\n"))
+	} else if quoted := quotedText.FindString(err.Error()); quoted != "" { // an unknown field or a bad duration
+		offset = bytes.Index(text, []byte(quoted))
+	}
+	if offset < 0 {
+		return err
+	}
+	return fmt.Errorf("line %d: %w%s", 1+bytes.Count(text[:offset], []byte("\n")), err, hint)
+}
+
+var (
+	trailingComma = regexp.MustCompile(`,\s*[\]}]$`)
+	quotedText    = regexp.MustCompile(`"[^"]*"$`)
+)
 
 func writeFile[P any](path string, p P) error {
 	text, err := json.MarshalIndent(p, "", "  ")

@@ -5,6 +5,9 @@ import "slices"
 // grudge draws which links suffer: the shapes that have found errors in other
 // systems.
 func (d *drawing) grudge() []string {
+	if len(d.plan.Relays) > 0 && (d.plan.Replicas == 1 || d.one(2)) {
+		return d.relayGrudge()
+	}
 	nodes, hosts := d.voters(), d.plan.Hosts()
 	if len(hosts) < 2 {
 		return nil

@@ -9,7 +9,7 @@ import (
 	"example.com/tenure/jepsen-lite/history"
 )
 
-// Version is the version of the format.
+// Version is the version of the format. A plan with aimed scenarios or relays has version 2.
 const Version = 1
 
 // A Plan is what is to happen in a run.
@@ -22,6 +22,7 @@ type Plan struct {
 	Embedded int      `json:"embedded,omitempty"` // so many replicas, from the first, are in one process with the node of their number, and hold over it
 	Keys     int      `json:"keys"`               // named k1, k2, ..., or by Names
 	Names    []string `json:"names,omitempty"`    // of a fleet's keys
+	Relays   []string `json:"relays,omitempty"`   // the stores and other servers that a fleet reaches through relays
 
 	TTL      Duration `json:"ttl"`
 	Margin   Duration `json:"margin"`
@@ -35,6 +36,7 @@ type Plan struct {
 
 	Kinds     []string       `json:"kinds"`               // of faults that exist in this run
 	Bootstrap []Fault        `json:"bootstrap,omitempty"` // that strike the nodes while they bootstrap their cluster, since they were started
+	Aimed     []string       `json:"aimed,omitempty"`     // scenarios such as [LateWrite], which run in turn before Faults
 	Faults    []Fault        `json:"faults"`              // by the instant at which they strike
 	Coverage  map[string]int `json:"coverage,omitempty"`  // what the run must have had to mean anything
 }

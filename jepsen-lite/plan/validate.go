@@ -61,6 +61,9 @@ func (p *Plan) Validate() error {
 	} else if err := p.validateCluster(); err != nil {
 		return err
 	}
+	if err := p.validateAimed(); err != nil {
+		return err
+	}
 	if err := allOf("kinds", p.Kinds, KindsOf(p.Arena)); err != nil {
 		return err
 	}
@@ -89,7 +92,7 @@ func validateFaults(name string, p *Plan, can func(kind) bool, kinds []string) e
 // validateFleet checks what a plan for a fleet has in place of a cluster.
 func (p *Plan) validateFleet() error {
 	for _, s := range []bounded{
-		{"version", p.Version, Version, Version},
+		{"version", p.Version, Version, aimedVersion},
 		{"nodes", p.Nodes, 0, 0},
 		{"replicas", p.Replicas, 1, MaxNodes},
 		{"keys", p.Keys, 1, MaxKeys},
@@ -171,6 +174,8 @@ func (p *Plan) validateFault(which string, i int, can func(kind) bool, kinds []s
 		k.shortest = 50 * time.Millisecond // the first release generated kills this short
 	}
 	switch {
+	case known && !can(k) && strings.HasPrefix(which, "faults") && slices.Contains(k.arenas, p.Arena):
+		return invalid(field("kind"), f.Kind, "one of %q: add it to \"kinds\"", kinds)
 	case !known || !can(k):
 		return invalid(field("kind"), f.Kind, "one of %q", kinds)
 	case k.forwards && !p.hasTenants():
@@ -232,7 +237,8 @@ func whoSay(field saying) string {
 func (p *Plan) isTarget(k kind, target string) bool {
 	if k.links {
 		from, to, ok := Ends(target)
-		return ok && from != to && p.isHost(from, true, true) && p.isHost(to, true, true)
+		isEnd := func(name string) bool { return p.isHost(name, true, true) || slices.Contains(p.Relays, name) }
+		return ok && from != to && isEnd(from) && isEnd(to)
 	}
 	return p.isHost(target, k.nodes, k.replicas)
 }

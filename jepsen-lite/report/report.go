@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strings"
 
+	"example.com/tenure/internal/input"
 	"example.com/tenure/jepsen-lite/check"
 	"example.com/tenure/jepsen-lite/history"
 )
@@ -92,7 +93,7 @@ func (r *Report) JSON(w io.Writer) error {
 // ReadSummary reads the JSON of the report in a run's folder. Without one, which
 // a run that was cut off has not, the error matches [os.ErrNotExist].
 func ReadSummary(dir string) (*Summary, error) {
-	text, err := os.ReadFile(filepath.Join(dir, JSONFile))
+	text, err := input.ReadFile(filepath.Join(dir, JSONFile))
 	if err != nil {
 		return nil, fmt.Errorf("read the report: %w", err)
 	}

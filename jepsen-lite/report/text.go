@@ -15,15 +15,25 @@ import (
 	"example.com/tenure/jepsen-lite/plan"
 )
 
-// Text writes the report for a terminal: violations first, the verdict last.
+// Text writes the report for a terminal: a summary first, the verdict last. For a
+// user's service, it explains one violation and leaves the rest to the report's files.
 // It escapes control characters that come from the history.
 func (r *Report) Text(w io.Writer) error {
 	var b strings.Builder
 	line := func(format string, args ...any) { fmt.Fprintln(&b, input.Escape(fmt.Sprintf(format, args...))) }
+	for _, text := range r.summary() {
+		line("%s", text)
+	}
+	line("")
 	for _, x := range r.Explanations {
+		if r.isFleet() {
+			x.Around, x.Replay = nil, ""
+			fmt.Fprintln(&b, x)
+			break
+		}
 		fmt.Fprintln(&b, x)
 	}
-	for _, f := range r.Judgement.Findings {
+	for _, f := range r.findings() {
 		detail := ""
 		if f.Reason != "" {
 			detail = ": " + f.Reason
@@ -34,7 +44,11 @@ func (r *Report) Text(w io.Writer) error {
 		line("%-10s %-9s checked %d in %v%s", f.Checker, f.Verdict, f.Looked, f.Took.Round(time.Millisecond), detail)
 	}
 	for _, c := range r.coverage() {
-		line("%-18s %d of at least %d", c.Name, c.Seen, c.Wanted)
+		if c.Wanted == 0 && r.isFleet() {
+			line("%-20s %d (none required)", c.Name, c.Seen)
+		} else {
+			line("%-20s %d of at least %d", c.Name, c.Seen, c.Wanted)
+		}
 	}
 	line("faults injected: %s", r.injected())
 	for _, kind := range slices.Sorted(maps.Keys(r.history.Terms.Off)) {
@@ -48,6 +62,14 @@ func (r *Report) Text(w io.Writer) error {
 	line("verdict: %s", r.Judgement.Verdict)
 	_, err := io.WriteString(w, b.String())
 	return err
+}
+
+// findings omits the checkers that can never apply to a user's service.
+func (r *Report) findings() []check.Finding {
+	return slices.DeleteFunc(slices.Clone(r.Judgement.Findings), func(f check.Finding) bool {
+		applies := f.Checker == check.Epochs.Name || f.Checker == check.Data.Name || f.Checker == check.Available.Name
+		return r.isFleet() && f.Verdict == check.Skipped && !applies
+	})
 }
 
 // coverage returns the rows that the arena can observe. A zero in any other row

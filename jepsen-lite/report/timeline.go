@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"hash/fnv"
 	"slices"
+	"strings"
 	"time"
 
 	"example.com/tenure/jepsen-lite/check"
@@ -156,7 +157,7 @@ func short(targets []string) string {
 	if len(targets) > 2 {
 		return fmt.Sprintf("%s, %s and %d more", targets[0], targets[1], len(targets)-2)
 	}
-	return fmt.Sprint(targets)
+	return strings.Join(targets, ", ")
 }
 
 func (tl *timeline) leaders(h *history.History) {

@@ -1,0 +1,448 @@
+package fleet
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"example.com/tenure/jepsen-lite/history"
+	"example.com/tenure/jepsen-lite/nemesis"
+	"example.com/tenure/jepsen-lite/plan"
+)
+
+const (
+	aimedKeys     = 8                      // the most keys that one scenario uses
+	directWriters = 3                      // per key, so that the owner is rarely between two writes
+	burstTime     = 100 * time.Millisecond // the least time for which they write before a fault
+	landingTime   = 200 * time.Millisecond // for a resumed owner to finish its writes
+)
+
+// The reasons why an attempt has no takeover. Neither fails the run.
+var (
+	errNotOwner = errors.New("no key changed its owner")
+	errUnserved = errors.New("a key was not served")
+)
+
+// An aimer carries out the scenarios of [plan.Plan.Aimed], one at a time.
+type aimer struct {
+	*target
+	rng        *rand.Rand
+	ttl, limit time.Duration
+	next       Replica // the replica that most likely owns a key
+}
+
+func (a *Arena) aim(ctx context.Context, p *plan.Plan) error {
+	m := &aimer{target: newTarget(a), rng: rand.New(rand.NewPCG(p.Seed, 0x61696d)), ttl: time.Duration(p.TTL), limit: time.Duration(p.Available)}
+	m.next = a.replicas[m.rng.IntN(len(a.replicas))]
+	late := time.Now().Add(p.AimedTime() * 4 / 3)
+	achieved := make(map[string]bool)
+	for _, name := range p.Aimed {
+		if achieved[name] && time.Now().After(late) {
+			m.Record(history.Event{Kind: history.Note, Msg: "skipped a repetition of " + name + ": the run is behind schedule"})
+			continue
+		}
+		err := m.run(ctx, name)
+		achieved[name] = achieved[name] || err == nil
+		switch {
+		case ctx.Err() != nil:
+			return nil
+		case errors.Is(err, errNotOwner), errors.Is(err, errUnserved):
+			m.Record(history.Event{Kind: history.Note, F: history.NotAchieved, Msg: name + ": " + err.Error()})
+		case err != nil:
+			return fmt.Errorf("%s: %w", name, err)
+		case name != plan.LateRenewal: // which a plan does not require
+			m.Record(history.Event{Kind: history.Note, F: history.Achieved, Msg: name})
+		}
+	}
+	return nil
+}
+
+// run tries a scenario on each replica in turn, until one turns out to be an owner.
+// Adapters need not report owners.
+func (m *aimer) run(ctx context.Context, name string) error {
+	keys := slices.Clone(m.cfg.Keys)
+	m.rng.Shuffle(len(keys), func(i, j int) { keys[i], keys[j] = keys[j], keys[i] })
+	keys = keys[:min(len(keys), aimedKeys)]
+	script := map[string]func(*attempt, context.Context) error{
+		plan.LateWrite: (*attempt).lateWrite, plan.Overlap: (*attempt).overlap,
+		plan.LateRenewal: (*attempt).lateRenewal, plan.Crash: (*attempt).crash,
+	}[name]
+	for untried := slices.Clone(m.replicas); len(untried) > 0; {
+		if err := m.serve(ctx, m.write, keys, m.next); err != nil {
+			return err
+		}
+		i := m.likelyOwner(untried, keys)
+		t := &attempt{aimer: m, scenario: name, keys: keys, victim: untried[i], others: m.except(untried[i])}
+		untried = slices.Delete(untried, i, i+1)
+		err := script(t, ctx)
+		if failed := t.finish(ctx); failed != nil {
+			return failed
+		}
+		if err == nil {
+			return m.verify(ctx, keys, m.next)
+		} else if !errors.Is(err, errNotOwner) {
+			return err
+		}
+	}
+	if !m.epochs {
+		// Each replica was hit in turn, and the others served every key meanwhile.
+		return m.verify(ctx, keys, m.next)
+	}
+	return errNotOwner
+}
+
+// likelyOwner returns the index of the candidate that seems to own the most keys.
+func (m *aimer) likelyOwner(candidates []Replica, keys []string) int {
+	score := map[string]int{m.next.Name: 1}
+	for _, key := range keys {
+		score[m.rec.latest(key).Owner] += 2
+	}
+	best := 0
+	for i, r := range candidates {
+		if score[r.Name] > score[candidates[best].Name] {
+			best = i
+		}
+	}
+	return best
+}
+
+// serve waits until a request has succeeded for every key. It starts with one replica,
+// which then becomes the owner in a service that acquires keys on demand.
+func (m *aimer) serve(ctx context.Context, do request, keys []string, first Replica) error {
+	_, keys = persistAll(ctx, do, keys, []Replica{first}, m.ttl, m.ttl/10+retryWait)
+	if _, keys = persistAll(ctx, do, keys, m.replicas, m.ttl, m.limit); len(keys) > 0 {
+		return fmt.Errorf("%w: no replica responded for %s within %v", errUnserved, keys[0], m.limit)
+	}
+	return nil
+}
+
+// verify reads every key before a write can hide a loss, and again after a write.
+func (m *aimer) verify(ctx context.Context, keys []string, first Replica) error {
+	for _, do := range []request{m.read, m.write, m.read} {
+		if err := m.serve(ctx, do, keys, first); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// An attempt is one scenario aimed at one replica.
+type attempt struct {
+	*aimer
+	scenario string
+	keys     []string
+	victim   Replica
+	others   []Replica
+
+	before  map[string]uint64 // each key's epoch before the fault
+	streams []*stream
+	heals   []nemesis.Heal
+}
+
+// lateWrite makes a write arrive after the successor's, and then reopens the keys.
+func (t *attempt) lateWrite(ctx context.Context) error {
+	resume, owned, err := t.freeze(ctx, t.others)
+	if err != nil {
+		return err
+	}
+	if err := t.takeOver(ctx, owned, t.limit); err != nil {
+		return err
+	}
+	persistAll(ctx, t.read, owned, []Replica{t.next}, t.ttl, t.ttl/5) // tells a late write from one that it had
+	// The successor stops first. Otherwise a request that the old owner forwards on
+	// waking could make it store its state again, and hide the late write.
+	t.next = t.victim
+	if !t.may(plan.KillHolder) {
+		return t.reopenByPausing(ctx, resume)
+	}
+	restart, err := t.inject(ctx, plan.Fault{Kind: plan.KillHolder, Targets: names(t.others)})
+	if err != nil {
+		return err
+	}
+	if err := t.wake(ctx, resume); err != nil {
+		return err
+	}
+	if err := restart(ctx); err != nil {
+		return err
+	}
+	// If the old owner gets a key back, it must not serve what it remembers of it.
+	persistAll(ctx, t.read, t.keys, []Replica{t.victim}, t.ttl, t.ttl*3/2)
+	return nil
+}
+
+// reopenByPausing moves the keys away from every possible successor in turn.
+func (t *attempt) reopenByPausing(ctx context.Context, resumeVictim nemesis.Heal) error {
+	for i, r := range t.others {
+		resume, err := t.inject(ctx, plan.Fault{Kind: plan.PauseHolder, Targets: []string{r.Name}})
+		if err == nil && i == 0 {
+			err = t.wake(ctx, resumeVictim)
+		}
+		if err != nil {
+			return err
+		}
+		if _, left := persistAll(ctx, t.read, t.keys, t.except(r), t.ttl, t.limit); len(left) > 0 {
+			return t.unserved(left[0], r, t.limit)
+		}
+		if err := resume(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// overlap lets the old owner finish its writes while the successor is running. The first
+// key is taken over completely, which measures how long opening takes. In a service
+// that opens on demand, the other keys are then at evenly spaced stages of opening.
+func (t *attempt) overlap(ctx context.Context) error {
+	resume, owned, err := t.freeze(ctx, nil) // a forwarded write would cause a takeover too early
+	if err != nil {
+		return err
+	}
+	nemesis.Sleep(ctx, t.ttl*9/10) // freeze has taken the first fifth
+	first, left := persistAll(ctx, t.write, owned[:1], t.others, t.ttl, t.limit)
+	if len(left) > 0 {
+		return t.unserved(left[0], t.victim, t.limit)
+	}
+	opened := first[owned[0]]
+	if err := t.noteTakeovers(first); err != nil {
+		return err
+	}
+	for _, key := range owned[1:] {
+		t.stream(ctx, t.write, []string{key}, []Replica{opened.through}, t.limit)
+		nemesis.Sleep(ctx, min(opened.took, t.ttl)/time.Duration(len(owned)))
+	}
+	// A short pause keeps the successor at those stages.
+	proceed, err := t.inject(ctx, plan.Fault{Kind: plan.PauseHolder, Targets: []string{opened.through.Name}})
+	if err != nil {
+		return err
+	}
+	if err := t.wake(ctx, resume); err != nil {
+		return err
+	}
+	return proceed(ctx)
+}
+
+// lateRenewal finds an owner that serves after its lease has expired. A delay of 30% of
+// the TTL exceeds the usual margin, and still lets renewals succeed.
+func (t *attempt) lateRenewal(ctx context.Context) error {
+	peers := names(t.others)
+	if _, ok := t.cfg.Relays[plan.ClusterRelay]; ok {
+		peers = append(peers, plan.ClusterRelay)
+	}
+	self := []string{t.victim.Name}
+	if t.may(plan.Slow) {
+		if _, err := t.inject(ctx, plan.Fault{Kind: plan.Slow, Targets: links(peers, self), Delay: plan.Duration(t.ttl * 3 / 10)}); err != nil {
+			return err
+		}
+		nemesis.Sleep(ctx, t.ttl/2)
+	}
+	t.noteEpochs()
+	if _, err := t.inject(ctx, plan.Fault{Kind: plan.Partition, Targets: links(self, peers)}); err != nil {
+		return err
+	}
+	t.stream(ctx, t.read, t.keys, []Replica{t.victim}, t.ttl/50)
+	// There is no takeover if renewals bypass the relays, so the wait is short.
+	owned := t.stalled(ctx)
+	if err := t.takeOver(ctx, owned, min(t.limit, 2*t.ttl+time.Second)); err != nil {
+		return err
+	}
+	nemesis.Sleep(ctx, t.ttl/10)
+	return nil
+}
+
+// crash loses whatever the owner has not stored, and makes forwarders retry.
+func (t *attempt) crash(ctx context.Context) error {
+	writers := t.burst(ctx, t.others)
+	if t.may(plan.Reset) {
+		peers := slices.Concat(names(t.others), slices.Sorted(maps.Keys(t.cfg.Relays)))
+		if _, err := t.inject(ctx, plan.Fault{Kind: plan.Reset, Targets: links([]string{t.victim.Name}, peers)}); err != nil {
+			return err
+		}
+		nemesis.Sleep(ctx, burstTime)
+	}
+	t.noteEpochs()
+	if _, err := t.inject(ctx, plan.Fault{Kind: plan.KillHolder, Targets: []string{t.victim.Name}}); err != nil {
+		return err
+	}
+	writers.stop()
+	if !t.epochs {
+		return t.takeOver(ctx, t.stalled(ctx), t.limit)
+	}
+	return t.takeOver(ctx, t.keys, t.limit) // a crashed owner's lease may be released immediately
+}
+
+// burst keeps the victim busy with writes, some of which the forwarders pass on.
+func (t *attempt) burst(ctx context.Context, forwarders []Replica) *stream {
+	through := append(slices.Repeat([]Replica{t.victim}, directWriters), forwarders...)
+	s := t.stream(ctx, t.write, t.keys, through, 0)
+	persistAll(ctx, t.write, t.keys, through[directWriters-1:], t.ttl, t.ttl/2) // until the keys are open
+	nemesis.Sleep(ctx, burstTime+time.Duration(t.rng.Int64N(int64(burstTime))))
+	return s
+}
+
+// freeze pauses the victim with writes in flight, and returns the keys that it owns.
+// Relays to stores hold those writes until resume is called.
+func (t *attempt) freeze(ctx context.Context, forwarders []Replica) (resume nemesis.Heal, owned []string, err error) {
+	writers := t.burst(ctx, forwarders)
+	self := []string{t.victim.Name}
+	release := func(context.Context) error { return nil }
+	stores := slices.DeleteFunc(slices.Sorted(maps.Keys(t.cfg.Relays)), func(name string) bool { return name == plan.ClusterRelay })
+	if len(stores) > 0 && t.may(plan.Partition) {
+		if release, err = t.inject(ctx, plan.Fault{Kind: plan.Partition, Targets: links(self, stores)}); err != nil {
+			return nil, nil, err
+		}
+	}
+	proceed, err := t.inject(ctx, plan.Fault{Kind: plan.PauseHolder, Targets: self})
+	if err != nil {
+		return nil, nil, err
+	}
+	writers.stop()
+	t.noteEpochs()
+	if owned = t.stalled(ctx); len(owned) == 0 {
+		return nil, nil, errNotOwner
+	}
+	return func(ctx context.Context) error { return errors.Join(release(ctx), proceed(ctx)) }, owned, nil
+}
+
+// wake resumes the victim with reads waiting for it, and lets its writes finish.
+func (t *attempt) wake(ctx context.Context, resume nemesis.Heal) error {
+	t.stream(ctx, t.read, t.keys, []Replica{t.victim}, t.limit)
+	nemesis.Sleep(ctx, underWay)
+	err := resume(ctx)
+	nemesis.Sleep(ctx, landingTime)
+	return err
+}
+
+// stalled returns the keys that the other replicas do not serve within a fifth of the
+// TTL. A key that moves sooner was not held: its owner had closed it.
+func (t *attempt) stalled(ctx context.Context) []string {
+	_, left := persistAll(ctx, t.write, t.keys, t.others, t.ttl/4, t.ttl/5)
+	return left
+}
+
+// takeOver waits until the other replicas have acknowledged a write for each key.
+func (t *attempt) takeOver(ctx context.Context, keys []string, limit time.Duration) error {
+	done, left := persistAll(ctx, t.write, keys, t.others, t.ttl, limit)
+	err := t.noteTakeovers(done)
+	if len(left) > 0 {
+		return t.unserved(left[0], t.victim, limit)
+	}
+	return err
+}
+
+// noteTakeovers records the keys whose epoch rose, or all keys if epochs are not reported.
+func (t *attempt) noteTakeovers(done map[string]success) error {
+	err := errNotOwner
+	for _, key := range slices.Sorted(maps.Keys(done)) {
+		if s := done[key]; !t.epochs || s.Epoch != t.before[key] {
+			t.Record(history.Event{Kind: history.Note, F: history.TakenOver, Node: t.victim.Name, Key: key, Epoch: t.before[key], Msg: t.scenario})
+			t.next, err = s.through, nil
+		}
+	}
+	return err
+}
+
+func (t *attempt) noteEpochs() {
+	t.before = make(map[string]uint64)
+	for _, key := range t.keys {
+		t.before[key] = t.rec.latest(key).Epoch
+	}
+}
+
+func (t *attempt) unserved(key string, without Replica, limit time.Duration) error {
+	return fmt.Errorf("%w: no replica took over %s from %s within %v", errUnserved, key, without.Name, limit)
+}
+
+func (t *attempt) stream(ctx context.Context, do request, keys []string, through []Replica, gap time.Duration) *stream {
+	s := repeat(ctx, do, keys, through, gap)
+	t.streams = append(t.streams, s)
+	return s
+}
+
+func (t *attempt) may(kind string) bool { return slices.Contains(t.kinds, kind) }
+
+// inject injects a fault and records it. The fault lasts until the first call of the
+// returned function, or until [attempt.finish].
+func (t *attempt) inject(ctx context.Context, f plan.Fault) (nemesis.Heal, error) {
+	id := t.NextID()
+	t.Record(history.Event{Kind: history.Fault, F: f.Kind, ID: id, Targets: f.Targets, Msg: t.scenario})
+	undo, err := t.take(ctx, &f)
+	if err != nil {
+		return nil, fmt.Errorf("%s of %s: %w", f.Kind, f.Targets, err)
+	}
+	healed := false
+	heal := func(ctx context.Context) error {
+		if healed {
+			return nil
+		}
+		healed = true
+		defer t.Record(history.Event{Kind: history.Heal, ID: id})
+		return undo(ctx)
+	}
+	if f.Kind == plan.Reset {
+		return heal, heal(ctx)
+	}
+	t.heals = append(t.heals, heal)
+	return heal, nil
+}
+
+func (t *attempt) take(ctx context.Context, f *plan.Fault) (nemesis.Heal, error) {
+	switch {
+	case f.OfLinks():
+		return (&nemesis.Nemesis{Links: t.relays}).StrikeLinks(ctx, f, f.Targets)
+	case f.Kind == plan.PauseHolder:
+		// Unlike a random pause, this one sends no probe and queues no writes.
+		r := t.named(f.Targets[0])
+		return func(ctx context.Context) error { return t.cfg.Adapter.Resume(ctx, r) }, t.cfg.Adapter.Pause(ctx, r)
+	}
+	return t.Take(ctx, f, f.Targets)
+}
+
+// finish heals the remaining faults and waits for the requests in flight.
+func (t *attempt) finish(ctx context.Context) (err error) {
+	for _, s := range t.streams {
+		s.stop()
+	}
+	for _, heal := range slices.Backward(t.heals) {
+		err = errors.Join(err, heal(ctx))
+	}
+	deadline := time.Now().Add(t.ttl / 2)
+	for _, s := range t.streams {
+		s.close(time.Until(deadline))
+	}
+	return err
+}
+
+func names(replicas []Replica) []string {
+	out := make([]string, len(replicas))
+	for i, r := range replicas {
+		out[i] = r.Name
+	}
+	return out
+}
+
+func links(from, to []string) []string {
+	var out []string
+	for _, a := range from {
+		for _, b := range to {
+			out = append(out, plan.Link(a, b))
+		}
+	}
+	return out
+}
+
+// watchStalls records the times at which the host did not schedule the harness, until
+// ctx is cancelled. The availability check does not count them against the service.
+func (a *Arena) watchStalls(ctx context.Context) {
+	for last := a.rec.now(); nemesis.Sleep(ctx, retryWait); last = a.rec.now() {
+		if due := last + retryWait; a.rec.now()-due > retryWait {
+			id := a.rec.id()
+			a.rec.write(history.Event{T: due, Kind: history.Fault, F: history.Stall, ID: id})
+			a.rec.write(history.Event{Kind: history.Heal, ID: id})
+		}
+	}
+}

@@ -1,0 +1,133 @@
+package fleet
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"example.com/tenure/jepsen-lite/nemesis"
+)
+
+// A request writes to or reads from a key through a replica.
+type request func(ctx context.Context, r Replica, key string) (Ack, error)
+
+const aimedClient = "aimed"
+
+func (a *Arena) write(ctx context.Context, r Replica, key string) (Ack, error) {
+	return a.put(ctx, aimedClient, r, key)
+}
+
+// read reads a key, or writes to it if the adapter cannot read.
+func (a *Arena) read(ctx context.Context, r Replica, key string) (Ack, error) {
+	if !a.lists {
+		return a.write(ctx, r, key)
+	}
+	found, err := a.list(ctx, aimedClient, r, key)
+	return found.Ack, err
+}
+
+// except returns all replicas but one.
+func (a *Arena) except(r Replica) []Replica {
+	return slices.DeleteFunc(slices.Clone(a.replicas), func(other Replica) bool { return other.Name == r.Name })
+}
+
+// A stream repeats requests in the background.
+type stream struct {
+	stop     context.CancelFunc // sends no more requests, and leaves those in flight open
+	cancel   context.CancelFunc // also cancels those in flight
+	finished sync.WaitGroup
+}
+
+// repeat starts a client for every key and every entry of through. Each client waits
+// for gap between its requests.
+func repeat(ctx context.Context, do request, keys []string, through []Replica, gap time.Duration) *stream {
+	s := new(stream)
+	ctx, s.cancel = context.WithCancel(ctx)
+	sending, stop := context.WithCancel(ctx)
+	s.stop = stop
+	for _, key := range keys {
+		for _, r := range through {
+			s.finished.Go(func() {
+				for wait := time.Duration(0); nemesis.Sleep(sending, wait); {
+					wait = gap
+					if _, err := do(ctx, r, key); err != nil {
+						wait = max(gap, retryWait)
+					}
+				}
+			})
+		}
+	}
+	return s
+}
+
+// close waits up to grace for the requests in flight, and cancels the rest.
+func (s *stream) close(grace time.Duration) {
+	s.stop()
+	defer time.AfterFunc(grace, s.cancel).Stop()
+	s.finished.Wait()
+	s.cancel()
+}
+
+// A success is the first successful response for a key.
+type success struct {
+	Ack
+	through Replica
+	took    time.Duration // the latency of that request
+}
+
+// persist sends a request through each replica in turn until one succeeds or ctx is
+// cancelled. It starts a new attempt while earlier ones are still pending, because a
+// request that was forwarded to a paused owner can hang beyond the takeover.
+func persist(ctx context.Context, do request, key string, through []Replica, ttl time.Duration) (success, bool) {
+	var attempts sync.WaitGroup
+	defer attempts.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	first := make(chan success, 1)
+	for i, start := 0, time.Now(); ; i++ {
+		r := through[i%len(through)]
+		failed := make(chan struct{})
+		attempts.Go(func() {
+			sent := time.Now()
+			if ack, err := do(ctx, r, key); err != nil {
+				nemesis.Sleep(ctx, retryWait/time.Duration(len(through)))
+				close(failed)
+			} else {
+				select {
+				case first <- success{ack, r, time.Since(sent)}:
+				default:
+				}
+			}
+		})
+		select {
+		case s := <-first:
+			return s, true
+		case <-ctx.Done():
+			return success{}, false
+		case <-failed:
+		case <-time.After(max(retryWait, ttl/10, time.Since(start)/10)):
+		}
+	}
+}
+
+// persistAll calls [persist] for all keys concurrently, for at most limit. It returns
+// the successes and the keys that had none.
+func persistAll(ctx context.Context, do request, keys []string, through []Replica, ttl, limit time.Duration) (map[string]success, []string) {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	var mu sync.Mutex
+	var all sync.WaitGroup
+	done := make(map[string]success)
+	for _, key := range keys {
+		all.Go(func() {
+			if s, ok := persist(ctx, do, key, through, ttl); ok {
+				mu.Lock()
+				defer mu.Unlock()
+				done[key] = s
+			}
+		})
+	}
+	all.Wait()
+	return done, slices.DeleteFunc(slices.Clone(keys), func(key string) bool { _, ok := done[key]; return ok })
+}

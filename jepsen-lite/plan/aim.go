@@ -1,0 +1,153 @@
+package plan
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"time"
+
+	"example.com/tenure/jepsen-lite/check"
+)
+
+// The scenarios of [Plan.Aimed]. Each one finds an owner, injects a fault while it is
+// serving, and waits for another replica to take over.
+const (
+	// LateWrite pauses an owner with writes in flight. After the successor has
+	// acknowledged a write, the old owner resumes and the keys are reopened.
+	LateWrite = "late-write"
+	// Overlap resumes a paused owner while its successor is opening the keys.
+	Overlap = "overlap"
+	// LateRenewal delays the responses to an owner, isolates it, and keeps reading from it.
+	LateRenewal = "late-renewal"
+	// Crash kills an owner with direct and forwarded writes in flight.
+	Crash = "crash"
+)
+
+// ClusterRelay is the name in [Plan.Relays] of a standalone lease cluster. Aimed
+// scenarios treat every other relay as a store.
+const ClusterRelay = "cluster"
+
+// aimedVersion is the format of plans that have aimed scenarios or relays.
+const aimedVersion = 2
+
+// maxAimed limits the scenarios of one plan.
+const maxAimed = 10_000
+
+// A scenario describes an entry of [Plan.Aimed].
+type scenario struct {
+	name string
+	kind string        // the fault that it needs
+	ttls time.Duration // about how many TTLs it waits
+	// optional is set if a correct service may have no takeover, because its
+	// renewals need not pass through a relay.
+	optional bool
+}
+
+// scenarios are in the order in which plans use them.
+var scenarios = []scenario{
+	{name: LateWrite, kind: PauseHolder, ttls: 2},
+	{name: Overlap, kind: PauseHolder, ttls: 1},
+	{name: Crash, kind: KillHolder, ttls: 1},
+	{name: LateRenewal, kind: Partition, ttls: 2, optional: true},
+}
+
+func scenarioOf(name string) (scenario, bool) {
+	i := slices.IndexFunc(scenarios, func(s scenario) bool { return s.name == name })
+	if i < 0 {
+		return scenario{}, false
+	}
+	return scenarios[i], true
+}
+
+// aim fills about three quarters of the plan's duration with scenarios, or half of it
+// in a run longer than a minute. The rest, and at least a quarter, is for random faults.
+func (d *drawing) aim() {
+	p := d.plan
+	possible := slices.DeleteFunc(slices.Clone(scenarios), func(s scenario) bool { return !slices.Contains(d.service.Can, s.kind) })
+	if p.Replicas < 2 || len(possible) == 0 {
+		return
+	}
+	total := time.Duration(p.Safety)
+	budget := max(min(total, time.Minute)*3/4, total/2)
+	var used time.Duration
+	for i := 0; used < budget && i < maxAimed; i++ {
+		s := possible[i%len(possible)]
+		p.Aimed = append(p.Aimed, s.name)
+		used += s.takes(p.TTL)
+	}
+	p.Safety = Duration(max(total-used, total/4, time.Second))
+}
+
+func (s scenario) takes(ttl Duration) time.Duration { return s.ttls*time.Duration(ttl) + time.Second }
+
+// AimedTime estimates how long the plan's aimed scenarios take on an idle machine.
+func (p *Plan) AimedTime() (sum time.Duration) {
+	for _, name := range p.Aimed {
+		s, _ := scenarioOf(name)
+		sum += s.takes(p.TTL)
+	}
+	return sum
+}
+
+// requireTakeovers requires a takeover in each kind of scenario that pauses or kills an
+// owner, and that enough writes are acknowledged.
+func (p *Plan) requireTakeovers() {
+	p.Version = aimedVersion
+	for _, s := range scenarios {
+		if !s.optional && slices.Contains(p.Aimed, s.name) {
+			p.Coverage[check.AimedTakeovers]++
+		}
+	}
+	// A service that does not forward requests refuses all but one write in Replicas.
+	p.Coverage[check.AcknowledgedPercent] = 45 / max(3, p.Replicas)
+}
+
+// relayGrudge draws the links between one or all replicas and one of the plan's relays.
+func (d *drawing) relayGrudge() []string {
+	relay := []string{d.plan.Relays[d.rng.IntN(len(d.plan.Relays))]}
+	replicas := [][]string{{Owner}, {Owner}, d.some(d.replicas(), 1), d.replicas()}[d.rng.IntN(4)]
+	return [][]string{links(replicas, relay), links(relay, replicas), both(replicas, relay)}[d.rng.IntN(3)]
+}
+
+var (
+	relayName   = regexp.MustCompile(`^[a-z][a-z0-9_-]{0,31}$`)
+	reservedFor = regexp.MustCompile(`^([nr][0-9]+|` + Owner + `|` + Leader + `)$`)
+)
+
+// validateAimed checks the fields that were added in aimedVersion.
+func (p *Plan) validateAimed() error {
+	switch {
+	case len(p.Aimed)+len(p.Relays) == 0:
+		return nil
+	case p.Arena != Fleet:
+		return invalid("arena", p.Arena, "%q in a plan with aimed or relays", Fleet)
+	case p.Version < aimedVersion:
+		return invalid("version", p.Version, "%d in a plan with aimed or relays", aimedVersion)
+	case len(p.Aimed) > maxAimed:
+		return invalid("aimed", fmt.Sprintf("with %d entries", len(p.Aimed)), "at most %d", maxAimed)
+	case len(p.Aimed) > 0 && p.Replicas < 2:
+		return invalid("replicas", p.Replicas, "at least 2 in a plan with aimed")
+	}
+	for i, name := range p.Aimed {
+		if _, known := scenarioOf(name); !known {
+			return invalid(fmt.Sprintf("aimed[%d]", i), name, "%s, %s, %s or %s", LateWrite, Overlap, Crash, LateRenewal)
+		}
+	}
+	for _, name := range p.Relays {
+		if !relayName.MatchString(name) || reservedFor.MatchString(name) {
+			return invalid("relays", fmt.Sprintf("%q", name), "a lowercase name of up to 32 characters that is not a node's or a replica's")
+		}
+	}
+	return nil
+}
+
+// Needs returns the kinds of faults that a run of the plan cannot do without.
+func (p *Plan) Needs() []string {
+	needs := slices.Clone(p.Kinds)
+	for _, s := range scenarios {
+		if slices.Contains(p.Aimed, s.name) && !slices.Contains(needs, s.kind) {
+			needs = append(needs, s.kind)
+		}
+	}
+	return needs
+}

@@ -1,0 +1,264 @@
+package report
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"example.com/tenure/jepsen-lite/check"
+	"example.com/tenure/jepsen-lite/history"
+	"example.com/tenure/jepsen-lite/plan"
+)
+
+// The mistakes that most often explain a violation in a user's service.
+const (
+	lateOverwrite = "the store accepted a write from an old owner. Check the epoch in the store."
+	lateAck       = "the old owner acknowledged after its successor had read. Seal before you read, and check the seal and the lease after each write."
+	earlyAck      = "a write is acknowledged before it is stored."
+	staleState    = "an owner started from old state. Drop caches with the lease, and check the epoch in the store."
+	staleOwner    = "an owner served after its lease expired. Check the lease for every request, and count it from before the renewal is sent."
+	sharedEpoch   = "two replicas use one lease, or a replica that only forwards is reported as the owner."
+	repeated      = "a request was retried without an idempotency key."
+	phantom       = "a write that is reported as refused can take effect, or the store was not empty."
+	noRecovery    = "the service does not recover from this fault, or needs longer than Available. See log/."
+)
+
+// A diagnosis is a violation in the user's terms.
+type diagnosis struct {
+	what, how string
+	fault     *history.Span // nil if none came before
+	mistake   string
+}
+
+type keyEpoch struct {
+	key   string
+	epoch uint64
+}
+
+// A diagnoser explains violations from the operations that prove them.
+type diagnoser struct {
+	*history.History
+	byKey  map[string][]*history.Op
+	byLine map[int]*history.Op // of their completions
+	owners map[keyEpoch]string
+}
+
+func newDiagnoser(h *history.History) *diagnoser {
+	d := &diagnoser{History: h, byKey: h.ByKey(), byLine: make(map[int]*history.Op), owners: knownOwners(h)}
+	for i := range h.Ops {
+		if op := &h.Ops[i]; op.Complete != nil {
+			d.byLine[op.Complete.Line] = op
+		}
+	}
+	return d
+}
+
+// knownOwners returns the owners that responses named or that takeovers revealed.
+func knownOwners(h *history.History) map[keyEpoch]string {
+	owners := make(map[keyEpoch]string)
+	for i := range h.Events {
+		if e := &h.Events[i]; e.Kind == history.Note && e.F == history.TakenOver && e.Epoch != 0 {
+			owners[keyEpoch{e.Key, e.Epoch}] = e.Node
+		}
+	}
+	for key, reigns := range check.ReignsOf(h) {
+		for _, r := range reigns {
+			id := keyEpoch{key, r.Epoch}
+			owners[id] = cmp.Or(r.Owner, owners[id])
+		}
+	}
+	return owners
+}
+
+func (d *diagnoser) diagnose(v check.Violation) diagnosis {
+	out := diagnosis{what: v.Sentence, how: v.Amount, fault: d.faultBefore(v.To, "")}
+	var ops []*history.Op // the clients' operations in the proof
+	for _, line := range v.Lines {
+		if op := d.byLine[line]; op != nil && (op.Invoke.F == history.Put || op.Invoke.F == history.List) {
+			ops = append(ops, op)
+		}
+	}
+	switch {
+	case v.Rule == "L1" && d.Terms.Arena == plan.Fleet:
+		out.mistake = noRecovery
+	case (v.Rule == "W2" || v.Rule == "W5") && len(ops) == 2:
+		return d.lost(ops[0], ops[1])
+	case v.Rule == "S2" && len(ops) == 2 && ops[0].Complete.Epoch != ops[1].Complete.Epoch:
+		slices.SortFunc(ops, func(a, b *history.Op) int { return cmp.Compare(a.Complete.Epoch, b.Complete.Epoch) })
+		out.what = fmt.Sprintf("%s was served by two owners: %s responded at %s", v.Key, d.who(ops[0]), seconds(ops[0].Return))
+		out.how = fmt.Sprintf("although %s had responded at %s", d.who(ops[1]), seconds(ops[1].Return))
+		out.fault, out.mistake = d.faultBefore(ops[1].Return, d.owner(ops[0])), staleOwner
+	case v.Rule == "S2" && len(ops) == 2:
+		out.mistake = sharedEpoch
+	case v.Rule == "W7" && len(ops) == 1:
+		twice := ops[0].Complete.Twice
+		out.what = fmt.Sprintf("%s has writes twice: %s", v.Key, list(twice.Without(nil, 1<<20)))
+		out.how, out.mistake = fmt.Sprintf("%s returned them at %s", d.who(ops[0]), seconds(ops[0].Return)), repeated
+		if w := d.write(v.Key, twice[0].First); w != nil {
+			out.how = fmt.Sprintf("write %d was sent once, through %s at %s; %s", twice[0].First, w.Invoke.Node, seconds(w.Call), out.how)
+			out.fault = d.faultBefore(min(w.Answered(), ops[0].Return), "")
+		}
+	case v.Rule == "W3" && len(ops) > 0:
+		out.mistake = phantom
+	default:
+		out.mistake = fmt.Sprintf("a bug that the %s checker detects: %s", v.Checker, byName()[v.Checker].Sees)
+	}
+	return out
+}
+
+// lost explains a read that lacks what an earlier write or read had established.
+func (d *diagnoser) lost(before, read *history.Op) diagnosis {
+	key, missing, verb := read.Invoke.Key, []uint64(nil), "acknowledged write "+fmt.Sprint(before.Invoke.Value)
+	for _, op := range d.byKey[key] {
+		if op.Invoke.F == history.Put && op.Outcome == history.OK && op.Return < read.Call && !read.Complete.Values.Has(op.Invoke.Value) {
+			missing = append(missing, op.Invoke.Value)
+		}
+	}
+	if before.Invoke.F == history.List {
+		missing, verb = before.Complete.Values.Without(read.Complete.Values, 1<<20), "returned them"
+	}
+	out := diagnosis{
+		what: fmt.Sprintf("%s lost writes: %s", key, list(missing)),
+		how:  fmt.Sprintf("%s %s at %s; %s read without it at %s", d.who(before), verb, seconds(before.Return), d.who(read), seconds(read.Return)),
+	}
+	during := d.faultBefore(before.Return, "")
+	active := during != nil && during.From <= before.Return && before.Return <= during.To
+	switch stuck := d.stuckIn(before); {
+	case read.Complete.Epoch < before.Complete.Epoch:
+		out.what = fmt.Sprintf("%s was served by two owners: a read lacks the writes %s", key, list(missing))
+		out.fault, out.mistake = d.faultBefore(before.Return, d.owner(read)), staleOwner
+	case stuck != nil:
+		out.fault, out.mistake = stuck, lateAck
+	case d.bySuccessor(before) || active && before.Complete.Epoch == 0:
+		out.fault, out.mistake = during, staleState
+		if late := d.lateWrite(before, read); late != nil {
+			out.fault, out.mistake = late, lateOverwrite
+		}
+	default:
+		out.fault, out.mistake = d.faultBefore(read.Return, d.owner(before)), staleState
+		if next := d.faultAround(before.Return); next != nil && next.From <= read.Return {
+			out.fault, out.mistake = next, earlyAck
+		}
+	}
+	return out
+}
+
+// long reports whether a fault lasted long enough for a takeover.
+func (d *diagnoser) long(s *history.Span) bool {
+	return s.Event.F != history.Stall && s.To-s.From > d.Terms.TTL/2
+}
+
+// stuckIn returns the long fault throughout which an old owner's operation was in flight.
+func (d *diagnoser) stuckIn(op *history.Op) *history.Span {
+	for i := range d.Faults {
+		s := &d.Faults[i]
+		if d.long(s) && op.Call <= s.From+d.Terms.TTL/10 && op.Return >= s.To-d.Terms.TTL/10 && (op.Complete.Epoch == 0 || op.Complete.Epoch <= d.epochAt(op.Invoke.Key, s.From)) {
+			return s
+		}
+	}
+	return nil
+}
+
+// bySuccessor reports whether op's epoch began during a long fault that was still active
+// when op returned.
+func (d *diagnoser) bySuccessor(op *history.Op) bool {
+	return slices.ContainsFunc(d.Faults, func(s history.Span) bool {
+		return d.long(&s) && s.From <= op.Return && op.Return <= s.To && op.Complete.Epoch > d.epochAt(op.Invoke.Key, s.From)
+	})
+}
+
+// lateWrite returns the long fault that delayed a write beyond lost, if read has that
+// write and the successor did not.
+func (d *diagnoser) lateWrite(lost, read *history.Op) *history.Span {
+	var successorHad history.Set
+	for _, op := range d.byKey[read.Invoke.Key] {
+		if op.Invoke.F == history.List && op.Outcome == history.OK && op.Return < read.Call && op.Call > lost.Call {
+			successorHad = op.Complete.Values
+		}
+	}
+	for i := range d.Faults {
+		s := &d.Faults[i]
+		if d.long(s) && s.From <= lost.Return && lost.Return <= s.To && slices.ContainsFunc(d.byKey[read.Invoke.Key], func(op *history.Op) bool {
+			inFlight := op.Invoke.F == history.Put && op.Call <= s.From+d.Terms.TTL/10 && op.Answered() > lost.Return
+			return inFlight && read.Complete.Values.Has(op.Invoke.Value) && !successorHad.Has(op.Invoke.Value)
+		}) {
+			return s
+		}
+	}
+	return nil
+}
+
+// epochAt returns the highest epoch that had been reported for a key by t.
+func (d *diagnoser) epochAt(key string, t time.Duration) (epoch uint64) {
+	for _, op := range d.byKey[key] {
+		if op.Outcome == history.OK && op.Return <= t {
+			epoch = max(epoch, op.Complete.Epoch)
+		}
+	}
+	return epoch
+}
+
+// faultBefore returns the last fault that began by t. It prefers one that hit the replica.
+func (d *diagnoser) faultBefore(t time.Duration, replica string) (last *history.Span) {
+	for i := len(d.Faults) - 1; i >= 0; i-- {
+		if s := &d.Faults[i]; s.From <= t && s.Event.F != history.Stall {
+			if replica == "" || hits(s, replica) {
+				return s
+			}
+			last = cmp.Or(last, s)
+		}
+	}
+	return last
+}
+
+// faultAround returns a long fault that began within a quarter of the TTL of t.
+func (d *diagnoser) faultAround(t time.Duration) *history.Span {
+	for i := range d.Faults {
+		if s := &d.Faults[i]; (s.From-t).Abs() < d.Terms.TTL/4 && d.long(s) {
+			return s
+		}
+	}
+	return nil
+}
+
+// hits reports whether a fault's targets include the replica or one of its outgoing links.
+func hits(s *history.Span, replica string) bool {
+	return slices.ContainsFunc(s.Event.Targets, func(target string) bool {
+		from, _, _ := strings.Cut(target, ">")
+		return from == replica
+	})
+}
+
+func (d *diagnoser) write(key string, value uint64) *history.Op {
+	for _, op := range d.byKey[key] {
+		if op.Invoke.F == history.Put && op.Invoke.Value == value {
+			return op
+		}
+	}
+	return nil
+}
+
+func (d *diagnoser) owner(op *history.Op) string {
+	return cmp.Or(op.Complete.Owner, d.owners[keyEpoch{op.Invoke.Key, op.Complete.Epoch}])
+}
+
+// who names the owner that responded, or else the replica that the client asked.
+func (d *diagnoser) who(op *history.Op) string {
+	name := cmp.Or(d.owner(op), "the owner behind "+op.Invoke.Node)
+	if op.Complete.Epoch == 0 {
+		return name
+	}
+	return fmt.Sprintf("%s (epoch %d)", name, op.Complete.Epoch)
+}
+
+// list writes the first few values, as in "134, 151, 154".
+func list(values []uint64) string {
+	const most = 8
+	text := strings.ReplaceAll(strings.Trim(fmt.Sprint(values[:min(len(values), most)]), "[]"), " ", ", ")
+	if len(values) > most {
+		text += fmt.Sprintf(" and %d more", len(values)-most)
+	}
+	return text
+}
