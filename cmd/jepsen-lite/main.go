@@ -79,6 +79,7 @@ var errUsage = errors.New("invalid usage")
 var verbs = map[string]func(args []string, env environment) (int, error){
 	"run":     run,
 	"replay":  replay,
+	"shrink":  shrink,
 	"check":   checkHistory,
 	"mutants": tryMutants,
 }
@@ -113,6 +114,9 @@ func dispatch(args []string, env environment) int {
 }
 
 func run(args []string, env environment) (int, error) {
+	if isService(args) {
+		return runService(args, env)
+	}
 	flags := flag.NewFlagSet("run", flag.ContinueOnError)
 	arena := arenaFlag(flags)
 	workload := listFlag(flags, "workload", plan.Workloads())

@@ -134,6 +134,10 @@ func (s *soak) tell(n uint64, p *plan.Plan, verdict check.Verdict, err error, to
 	if verdict != check.Valid {
 		_, _ = told.WriteTo(s.env.stdout)
 	}
+	if p.Arena == plan.Fleet {
+		fmt.Fprintf(s.env.stdout, "run %d: %s in %v\n", n, verdict, took.Round(time.Millisecond))
+		return
+	}
 	fmt.Fprintf(s.env.stdout, "run %d: %s: %v in %v, %d nodes, %d replicas, %d keys, %d faults of %v\n", n, verdict,
 		p.Length().Round(time.Second), took.Round(time.Millisecond), p.Nodes, p.Replicas, p.Keys, len(p.Faults), p.Kinds)
 }
@@ -145,6 +149,9 @@ func (s *soak) sum(took time.Duration) {
 	}
 	fmt.Fprintf(s.env.stdout, "%d runs: %d valid, %d unknown, %d violations, %d failed to run\n",
 		runs, s.tally[check.Valid], s.tally[check.Unknown], s.tally[check.Violated], s.failed)
+	if s.length == 0 {
+		return // a service runs in real time
+	}
 	fmt.Fprintf(s.env.stdout, "%v of cluster time took %v, %d in parallel, including checks: %.0f times as fast\n",
 		s.length.Round(time.Second), took.Round(time.Millisecond), s.jobs, s.length.Seconds()/took.Seconds())
 }
@@ -235,7 +242,7 @@ func replay(args []string, env environment) (int, error) {
 	jobs := flags.Int("jobs", 0, "")
 	keep := flags.Bool("keep", false, "")
 	out := flags.String("out", "", "")
-	paths, err := parse(flags, args, 1)
+	paths, command, err := parsePlanArgs(flags, args)
 	if err != nil {
 		return 0, err
 	}
@@ -251,6 +258,11 @@ func replay(args []string, env environment) (int, error) {
 	}
 	if *out == "" {
 		*out = filepath.Join(dir, "replay-"+time.Now().UTC().Format("20060102T150405.000"))
+	}
+	if r, err := replayerOf(p, paths[0], command, env); err != nil {
+		return 0, err
+	} else if p.Arena == plan.Fleet {
+		return replayService(r, p, *out, *runs, env)
 	}
 	if *runs == 1 {
 		return single(p, *out, env), nil

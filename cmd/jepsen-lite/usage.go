@@ -5,7 +5,9 @@ const usage = `jepsen-lite injects faults into lease clusters and checks that ea
 
 usage:
   jepsen-lite run [--seed N] [flags]    generate a plan, run it and check its history
+  jepsen-lite run [flags] -- COMMAND    test your own HTTP service, which COMMAND starts
   jepsen-lite replay DIR|PLAN [flags]   run a saved plan again
+  jepsen-lite shrink DIR|PLAN [flags]   remove faults from a plan while it still fails
   jepsen-lite check HISTORY [--out DIR] check a saved history
   jepsen-lite mutants [flags]           insert known bugs and verify that each is detected
 
@@ -20,11 +22,44 @@ flags of run:
   --for D          keep starting runs with consecutive seeds for this long, in real time
   --timed          keep all clocks within the margin, so that claim A is always checked
 
+flags of run with a COMMAND:
+  --write '[METHOD] URL'  adds {value} to {key}; status 2xx acknowledges it (default method POST)
+  --body TEXT      body of a write (default {value})
+  --read '[METHOD] URL'   returns all values of {key} as text, a JSON array or a JSON object's keys
+  --values PATH    where a JSON response has the values, such as .entries.id
+  --epoch NAME     header, or JSON path such as .epoch, with the lease's epoch (default Tenure-Epoch)
+  --owner NAME     header or JSON path with the {name} of the replica that holds that epoch
+  --header 'NAME: VALUE'  request header; repeatable
+  --relay NAME=HOST:PORT  a store that replicas reach at {relay:NAME}; repeatable
+  --signal PART    what kills and pauses hit: both, parent (COMMAND) or child (default both)
+  --ttl D          TTL of the service's leases (default 2s)
+  --replicas N     (default 3)
+  --keys LIST      (default k1 to k8)
+  --rate N         requests per second during random faults (default 100)
+  --duration D     about how long faults are injected (default 30s)
+  --available D    limit for a takeover, and for recovery after the last fault (default 3 TTLs + 10s)
+  --start-timeout D       limit for the service to start (default 1m)
+  --faults LIST, --seed N, --plan FILE
+
+placeholders in COMMAND, URLs, bodies and headers:
+  {name}               r1, r2, ...
+  {addr} {port}        where the replica must listen; {addr2} and {port2} are a second port
+  {peers} {dial}       r1=HOST:PORT,... for all replicas: directly, or through relays; also {peers2}
+  {dir} {shared}       the replica's own directory, and one that all replicas share
+  {cluster}            a relay to a lease cluster, which is started unless --relay names "cluster"
+  {relay:NAME} {relay_port:NAME} {ttl} {ttl_ms}
+
 flags of run and replay:
   --runs N         number of runs; stops at the first violation (default 1)
-  --jobs N         concurrent runs (default one per CPU, or 1 in the process arena)
+  --jobs N         concurrent runs (default one per CPU, or 1 with real processes)
   --keep           with --runs or --for, also keep the directories of valid runs
   --out DIR        output directory (default jepsen-lite-out/seed-N, or a new one per replay)
+
+flags of shrink:
+  --runs N         runs before a plan counts as passing (default 2)
+  --out DIR        output directory (default a new one in the run's directory)
+
+For a service, replay and shrink execute the command in the run's command.json, or the one after --.
 
 flags of mutants, which must run inside a checkout:
   --arena NAME     virtual or process; lists the mutants that the arena cannot run (default virtual)

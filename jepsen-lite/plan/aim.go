@@ -99,7 +99,7 @@ func (p *Plan) requireTakeovers() {
 		}
 	}
 	// A service that does not forward requests refuses all but one write in Replicas.
-	p.Coverage[check.AcknowledgedPercent] = 45 / max(3, p.Replicas)
+	p.Coverage[check.AcknowledgedPercent] = 30 / max(3, p.Replicas)
 }
 
 // relayGrudge draws the links between one or all replicas and one of the plan's relays.

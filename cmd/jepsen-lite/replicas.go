@@ -1,0 +1,133 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"slices"
+	"sync"
+	"time"
+
+	jepsenlite "example.com/tenure/jepsen-lite"
+	"example.com/tenure/jepsen-lite/child"
+	"example.com/tenure/jepsen-lite/nemesis"
+)
+
+// The values of --signal: which of a replica's processes a kill or a pause hits.
+const (
+	signalBoth   = "both"
+	signalParent = "parent" // the start command's process
+	signalChild  = "child"  // all of its descendants
+)
+
+// replicas implements Start, Kill, Pause and Resume of [jepsenlite.Fleet] from a
+// command template.
+type replicas struct {
+	command []string
+	signal  string
+	ttl     time.Duration
+	fail    func(error) // ends the run
+
+	running sync.Map // *replica by name
+}
+
+// A replica is one execution of the start command.
+type replica struct {
+	*child.Child
+	killed chan struct{} // closed before it is killed
+	paused []int         // the processes that Resume continues
+}
+
+func (s *replicas) Start(_ context.Context, r jepsenlite.Replica) error {
+	v := variablesOf(r, s.ttl)
+	args := make([]string, len(s.command))
+	for i, arg := range s.command {
+		args[i] = v.expand(arg)
+	}
+	log, err := os.OpenFile(r.Log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
+	if err != nil {
+		return err
+	}
+	defer log.Close() // the process has its own descriptor
+	cmd := exec.Command(args[0], args[1:]...)
+	cmd.Stdout, cmd.Stderr = log, log
+	started, err := child.Start(cmd)
+	if err != nil {
+		return err
+	}
+	p := &replica{Child: started, killed: make(chan struct{})}
+	s.running.Store(r.Name, p)
+	go func() {
+		err := p.Err()
+		select {
+		case <-p.killed:
+		default:
+			s.fail(fmt.Errorf("%s exited unexpectedly (%v): see %s", r.Name, exitStatus(err), r.Log))
+		}
+	}()
+	return nil
+}
+
+func exitStatus(err error) string {
+	if err == nil {
+		return "exit status 0"
+	}
+	return err.Error()
+}
+
+func (s *replicas) of(r jepsenlite.Replica) *replica {
+	p, _ := s.running.Load(r.Name)
+	return p.(*replica)
+}
+
+// Kill kills the selected processes. The others have one TTL, and at most 5 s, to
+// react before they are killed too, so that the replica can restart at its address.
+func (s *replicas) Kill(ctx context.Context, r jepsenlite.Replica) error {
+	p := s.of(r)
+	close(p.killed)
+	hit, spared := s.split(p)
+	signalAll(hit, sigKill)
+	for end := time.Now().Add(min(s.ttl, 5*time.Second)); slices.ContainsFunc(spared, alive) && time.Now().Before(end); {
+		if !nemesis.Sleep(ctx, 10*time.Millisecond) {
+			break
+		}
+	}
+	late, _ := s.split(p) // a parent may have restarted its child
+	all := slices.DeleteFunc(slices.Concat(hit, spared, late), func(pid int) bool { return !alive(pid) })
+	signalAll(all, sigKill)
+	for slices.ContainsFunc(all, alive) && nemesis.Sleep(ctx, time.Millisecond) {
+	}
+	return p.Kill()
+}
+
+func (s *replicas) Pause(_ context.Context, r jepsenlite.Replica) (err error) {
+	p := s.of(r)
+	if s.signal == signalBoth {
+		err = p.Stop() // the process group stops at one instant
+	}
+	p.paused, _ = s.split(p)
+	signalAll(p.paused, sigStop)
+	return err
+}
+
+func (s *replicas) Resume(_ context.Context, r jepsenlite.Replica) error {
+	p := s.of(r)
+	signalAll(p.paused, sigCont)
+	return p.Continue()
+}
+
+// split returns the processes that --signal selects, and the others.
+func (s *replicas) split(p *replica) (hit, spared []int) {
+	if p.Ended() {
+		return nil, nil // Start has reported it
+	}
+	parent, children := []int{p.Pid()}, descendants(p.Pid())
+	switch {
+	case s.signal == signalBoth:
+		return append(parent, children...), nil
+	case s.signal == signalParent:
+		return parent, children
+	}
+	return children, parent
+}

@@ -1,0 +1,197 @@
+// Command faulty is a small multi-tenant service with a switch for each mistake that
+// jepsen-lite must detect. Without switches it is correct. It uses the lease cluster's
+// HTTP API and no Tenure package, as a service in another language would.
+//
+//	POST /KEY    adds the number in the body
+//	GET /KEY     returns all numbers
+//
+// .ci/checks/detection measures how often each mistake is detected.
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"log"
+	"net/http"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+)
+
+var (
+	noEpochCheck   = flag.Bool("no-epoch-check", false, "all owners overwrite one file")
+	readBeforeSeal = flag.Bool("read-before-seal", false, "a successor reads, and then seals")
+	noSeal         = flag.Bool("no-seal", false, "a writer does not check the seal")
+	noSecondGate   = flag.Bool("no-second-gate", false, "the gate is checked only before a write")
+	noReadGate     = flag.Bool("no-read-gate", false, "reads do not check the gate")
+	earlyAck       = flag.Bool("early-ack", false, "a write is acknowledged before it is stored")
+	staleCache     = flag.Bool("stale-cache", false, "a key's values stay in memory for the next tenure")
+	blindRetry     = flag.Bool("blind-retry", false, "a forwarder's retry is applied again")
+	lateFence      = flag.Bool("late-fence", false, "the fence counts from the response")
+
+	name    = flag.String("name", "", "of this replica")
+	listen  = flag.String("listen", "", "HOST:PORT")
+	peers   = flag.String("peers", "", "NAME=HOST:PORT,...")
+	cluster = flag.String("cluster", "", "HOST:PORT of the lease cluster")
+	dir     = flag.String("store", "", "directory that all replicas share")
+	ttl     = flag.Duration("ttl", 2*time.Second, "of leases")
+)
+
+var client = &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 64}}
+
+func main() {
+	flag.Parse()
+	var tenants sync.Map
+	http.HandleFunc("/{key}", func(w http.ResponseWriter, r *http.Request) {
+		t, _ := tenants.LoadOrStore(r.PathValue("key"), &tenant{key: r.PathValue("key")})
+		if err := t.(*tenant).handle(w, r); err != nil {
+			http.Error(w, err.Error(), http.StatusServiceUnavailable)
+		}
+	})
+	log.Fatal(http.ListenAndServe(*listen, nil))
+}
+
+// A tenant is one key on this replica.
+type tenant struct {
+	key string
+
+	opening sync.Mutex
+	current *tenure // the latest, which may be over
+}
+
+// A tenure is the state of a key under one lease.
+type tenure struct {
+	*lease
+	writing sync.Mutex
+	mu      sync.Mutex
+	values  []string
+}
+
+// handle serves a request or forwards it to the owner, and retries until its deadline.
+func (t *tenant) handle(w http.ResponseWriter, r *http.Request) error {
+	value, err := io.ReadAll(r.Body)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), 3**ttl)
+	defer cancel()
+	forwarded := r.Header.Get("Forwarded") != ""
+	for {
+		own, err := t.open(r.Method == http.MethodGet && *noReadGate)
+		if err == nil {
+			return own.serve(w, r.Method, string(value))
+		}
+		if held := new(heldError); !forwarded && errors.As(err, &held) {
+			err = forward(ctx, w, r, held.replica, string(value))
+		}
+		if err == nil || forwarded || ctx.Err() != nil {
+			return err
+		}
+		time.Sleep(*ttl / 20)
+	}
+}
+
+// open returns the current tenure, and acquires the key if there is none.
+func (t *tenant) open(skipGate bool) (*tenure, error) {
+	t.opening.Lock()
+	defer t.opening.Unlock()
+	last := t.current
+	if last != nil && (last.held() || skipGate && !last.lost.Load()) {
+		return last, nil
+	}
+	if last != nil {
+		last.lost.Store(true)
+	}
+	l, err := acquire(t.key)
+	if err != nil {
+		return nil, err
+	}
+	values, err := recoverKey(l)
+	if *staleCache && last != nil {
+		values = last.snapshot()
+	}
+	if err == nil {
+		err = publish(l, values)
+	}
+	if err != nil {
+		l.lost.Store(true)
+		return nil, err
+	}
+	t.current = &tenure{lease: l, values: values}
+	return t.current, nil
+}
+
+func (t *tenure) snapshot() []string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return slices.Clip(t.values)
+}
+
+func (t *tenure) serve(w http.ResponseWriter, method, value string) error {
+	var values []string
+	if method == http.MethodGet {
+		if values = t.snapshot(); !*noReadGate && !t.held() {
+			return errFenced
+		}
+	} else if err := t.add(value); err != nil {
+		t.lost.Store(true)
+		return err
+	}
+	w.Header().Set("Tenure-Epoch", fmt.Sprint(t.epoch))
+	_, err := io.WriteString(w, strings.Join(values, "\n"))
+	return err
+}
+
+func (t *tenure) add(value string) error {
+	t.writing.Lock()
+	defer t.writing.Unlock()
+	values := t.snapshot()
+	if !t.held() {
+		return errFenced
+	}
+	if slices.Contains(values, value) && !*blindRetry {
+		return nil
+	}
+	values = append(values, value)
+	if *earlyAck {
+		go func() { _ = store(t.lease, values) }()
+	} else if err := store(t.lease, values); err != nil {
+		return err
+	}
+	if !*noSecondGate && !t.held() {
+		return errFenced
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.values = values
+	return nil
+}
+
+func forward(ctx context.Context, w http.ResponseWriter, r *http.Request, replica, body string) error {
+	_, addr, _ := strings.Cut(*peers, replica+"=")
+	addr, _, _ = strings.Cut(addr, ",")
+	req, err := http.NewRequestWithContext(ctx, r.Method, "http://"+addr+r.URL.Path, strings.NewReader(body))
+	if err != nil {
+		return err
+	}
+	req.Header.Set("Forwarded", "by="+*name)
+	res, err := client.Do(req)
+	if err != nil {
+		return err
+	}
+	defer res.Body.Close()
+	text, err := io.ReadAll(res.Body)
+	if err != nil || res.StatusCode != http.StatusOK {
+		return errors.Join(err, fmt.Errorf("%s: %s", replica, text))
+	}
+	w.Header().Set("Tenure-Epoch", res.Header.Get("Tenure-Epoch"))
+	_, _ = w.Write(text) // a retry cannot help a client that has left
+	return nil
+}
+
+var owner = sync.OnceValue(func() string { return fmt.Sprint(*name, "/", os.Getpid()) })

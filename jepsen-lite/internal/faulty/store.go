@@ -1,0 +1,85 @@
+package main
+
+import (
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+)
+
+// The store has the files KEY.copy.EPOCH and KEY.seal.EPOCH. The delays are those of
+// a store across a network.
+const (
+	requestTime = 3 * time.Millisecond
+	restoreTime = 30 * time.Millisecond // to download and replay a copy
+)
+
+var errSealed = errors.New("a successor has sealed the key")
+
+// pathOf pads the epoch, so that names sort by it.
+func pathOf(l *lease, kind string) string {
+	if *noEpochCheck {
+		return filepath.Join(*dir, l.key+"."+kind+".shared")
+	}
+	return filepath.Join(*dir, fmt.Sprintf("%s.%s.%020d", l.key, kind, l.epoch))
+}
+
+// newest returns the path with the highest epoch, or "".
+func newest(l *lease, kind string) (string, error) {
+	paths, err := filepath.Glob(filepath.Join(*dir, l.key+"."+kind+".*"))
+	return slices.Max(append(paths, "")), err
+}
+
+// recoverKey seals the lower epochs and reads the newest copy.
+func recoverKey(l *lease) (values []string, err error) {
+	seal := func() error {
+		time.Sleep(requestTime)
+		return os.WriteFile(pathOf(l, "seal"), nil, 0o644)
+	}
+	read := func() error {
+		defer time.Sleep(restoreTime)
+		path, err := newest(l, "copy")
+		if path == "" {
+			return err
+		}
+		text, err := os.ReadFile(path)
+		values = strings.Fields(string(text))
+		return err
+	}
+	first, second := seal, read
+	if *readBeforeSeal {
+		first, second = read, seal
+	}
+	if err := first(); err != nil {
+		return nil, err
+	}
+	err = second()
+	return values, err
+}
+
+// publish replaces the copy of the lease's epoch.
+func publish(l *lease, values []string) error {
+	time.Sleep(requestTime)
+	temporary := filepath.Join(*dir, rand.Text())
+	if err := os.WriteFile(temporary, []byte(strings.Join(values, "\n")), 0o644); err != nil {
+		return err
+	}
+	return os.Rename(temporary, pathOf(l, "copy"))
+}
+
+// store publishes values, and then checks the seal.
+func store(l *lease, values []string) error {
+	if err := publish(l, values); err != nil || *noSeal {
+		return err
+	}
+	time.Sleep(requestTime)
+	seal, err := newest(l, "seal")
+	if seal > pathOf(l, "seal") {
+		return errSealed
+	}
+	return err
+}
