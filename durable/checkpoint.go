@@ -85,8 +85,11 @@ func (l *Log) writeCheckpoint(ctx context.Context, seq uint64, state io.Reader) 
 	}
 	l.snapshots++ // parts of a failed upload may still arrive, so no number is reused
 	l.unsettledParts = true
-	s, err := l.store.putSnapshot(ctx, snapshot{epoch: l.lease.Epoch(), number: l.snapshots, seq: seq}, state)
-	if err != nil {
+	s := snapshot{epoch: l.lease.Epoch(), number: l.snapshots, seq: seq}
+	if _, ok := state.(extension); ok {
+		s.parts, s.bases = h.snapshot.parts, h.snapshot.layers()
+	}
+	if s, err = l.store.putSnapshot(ctx, s, state); err != nil {
 		return err
 	}
 	h = h.withSnapshot(s, first)

@@ -44,6 +44,7 @@ type object struct {
 }
 
 func (s snapshot) part(n uint64) object {
+	s = s.layerOf(n)
 	return object{epoch: s.epoch, number: s.number, part: n, snapshot: true}
 }
 
@@ -114,20 +115,20 @@ func encodeHead(id string, h head) []byte {
 	for _, field := range h.fields() {
 		payload = binary.BigEndian.AppendUint64(payload, *field)
 	}
-	return frame(id+"/head", payload)
+	return frameHead(id+"/head", payload, h.snapshot.bases)
 }
 
 func decodeHead(id string, data []byte) (head, error) {
 	const fixedBytes, runBytes = nonceBytes + 7*8, 2 * 8
 	path := id + "/head"
-	payload, err := unframe(path, data)
+	payload, bases, err := unframeHead(path, data)
 	if err != nil {
 		return head{}, err
 	}
 	if len(payload) < fixedBytes || (len(payload)-fixedBytes)%runBytes != 0 {
 		return head{}, damagedError(path, "invalid length")
 	}
-	h := head{runs: make([]run, (len(payload)-fixedBytes)/runBytes)}
+	h := head{snapshot: snapshot{bases: bases}, runs: make([]run, (len(payload)-fixedBytes)/runBytes)}
 	for i, field := range h.fields() {
 		*field = binary.BigEndian.Uint64(payload[nonceBytes+8*i:])
 	}

@@ -24,7 +24,10 @@ type head struct {
 }
 
 // A snapshot locates the state up to record seq. Its epoch is 0 if there is none.
-type snapshot struct{ epoch, number, parts, seq uint64 }
+type snapshot struct {
+	epoch, number, parts, seq uint64
+	bases                     []snapshot // earlier uploads that hold its first parts; see Log.Extend
+}
 
 func (s snapshot) has(o object) bool { return o.part < s.parts && o == s.part(o.part) }
 
@@ -84,6 +87,8 @@ func (h head) obsolete(o object) bool {
 		return o.epoch < h.seal
 	case !o.snapshot:
 		return o.number < h.first || o.epoch < h.seal && o != h.segment(o.number)
+	case h.snapshot.has(o):
+		return false
 	case o.epoch == h.seal: // a higher number may be a checkpoint in progress
 		return o.epoch == h.snapshot.epoch && o.number < h.snapshot.number
 	default:

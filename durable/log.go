@@ -18,6 +18,7 @@ var errClosed = fmt.Errorf("the log is closed: %w", ErrBroken)
 // concurrently. An idle Log has no goroutine, file or connection.
 type Log struct {
 	key     string
+	storeID string
 	store   keyStore
 	stats   *stats
 	lease   *holder.Lease

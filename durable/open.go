@@ -38,6 +38,12 @@ type Options struct {
 	// its content. It is closed afterwards if it is an io.Closer. A failed automatic
 	// checkpoint leaves the Log usable; [Store.Status] and [Log.Close] report it.
 	Snapshot func() (io.Reader, error)
+
+	// Resume is a [Log.Position] at which the caller has kept the state, for example on
+	// disk. Open then replays only what followed. If the log does not continue from there,
+	// Open first calls Reset, which must empty the state.
+	Resume Position
+	Reset  func() error
 }
 
 var errNoRestore = &tenure.InvalidError{Field: "Options.Restore", Value: "nil", Bound: "set for a log with checkpoints"}
@@ -45,6 +51,9 @@ var errNoRestore = &tenure.InvalidError{Field: "Options.Restore", Value: "nil", 
 func (o Options) validate() error {
 	if o.Apply == nil {
 		return &tenure.InvalidError{Field: "Options.Apply", Value: "nil", Bound: "set"}
+	}
+	if o.Resume != (Position{}) && o.Reset == nil {
+		return &tenure.InvalidError{Field: "Options.Reset", Value: "nil", Bound: "set with Options.Resume"}
 	}
 	if o.Snapshot != nil && o.Restore == nil {
 		return errNoRestore
@@ -82,8 +91,10 @@ func (l *Log) open(ctx context.Context, c *claim) error {
 	if err != nil {
 		return err
 	}
+	l.storeID = c.store.id()
+	l.options.Resume = l.options.Resume.in(l.storeID)
 	if l.head.writableBy(l.lease.Epoch()) {
-		return nil // a new log has nothing to replay
+		return l.options.reset() // a new log has nothing to replay
 	}
 	if l.end, err = l.store.replay(ctx, l.head, l.options); err != nil {
 		return l.store.explainDamage(ctx, l.lease.Epoch(), err)

@@ -20,7 +20,7 @@ const spoolMemory = 16 << 20
 // unacknowledged ones. It does not know whether the lease cluster has forgotten the key.
 //
 // The callbacks run after the whole key has been read and verified. A key above 16 MiB
-// is buffered in [os.TempDir].
+// is buffered in [os.TempDir]. It does not resume; see [Store.Replay].
 func (s *Store) Export(ctx context.Context, key string, options Options) (KeyInfo, error) {
 	info, err := s.export(ctx, key, options)
 	return info, opError("export", key, err)
@@ -34,6 +34,9 @@ func (s *Store) export(ctx context.Context, key string, options Options) (KeyInf
 	defer sp.close()
 	info, err := s.readKey(ctx, key, &sp.reading)
 	if err != nil {
+		return info, err
+	}
+	if err := options.reset(); err != nil {
 		return info, err
 	}
 	if sp.head.snapshot.epoch != 0 {

@@ -23,18 +23,35 @@ func (k keyStore) replay(ctx context.Context, h head, options Options) (position
 	if err != nil {
 		return position{}, err
 	}
-	segments := k.fetchSegments(ctx, h, h.first, end)
-	defer segments.stop()
-	if h.snapshot.epoch != 0 {
-		if err := k.restore(ctx, h.snapshot, options.Restore); err != nil {
+	at, err := k.replayTo(ctx, h, end, options)
+	if err == nil && len(orphans) > 0 {
+		ctx, cancel := context.WithTimeout(ctx, orphanTimeout)
+		defer cancel()
+		_ = k.backend.Delete(ctx, k.id, orphans) // Sweep deletes whatever remains
+	}
+	return at, err
+}
+
+// replayTo passes the snapshot and the segments before end to the callbacks. If it cannot
+// read a segment, it returns the position before that segment.
+func (k keyStore) replayTo(ctx context.Context, h head, end uint64, options Options) (position, error) {
+	part, at, resumed := h.resume(options.Resume, end)
+	if !resumed {
+		if err := options.reset(); err != nil {
 			return position{}, err
 		}
 	}
-	at := position{h.first, h.snapshot.seq}
+	segments := k.fetchSegments(ctx, h, at.segment, end)
+	defer segments.stop()
+	if part < h.snapshot.parts || !resumed && h.snapshot.epoch != 0 {
+		if err := k.restore(ctx, h.snapshot, part, options.Restore); err != nil {
+			return position{}, err
+		}
+	}
 	for segments.more() {
 		s, err := segments.nextSegment()
 		if err != nil {
-			return position{}, err
+			return at, err
 		}
 		if at.segment == h.first && s.firstSeq <= at.seq && at.seq < s.lastSeq() {
 			s = segment{at.seq + 1, s.records[at.seq+1-s.firstSeq:]} // the snapshot covers the others
@@ -46,11 +63,6 @@ func (k keyStore) replay(ctx context.Context, h head, options Options) (position
 			return position{}, err
 		}
 		at = position{at.segment + 1, s.lastSeq()}
-	}
-	if len(orphans) > 0 {
-		ctx, cancel := context.WithTimeout(ctx, orphanTimeout)
-		defer cancel()
-		_ = k.backend.Delete(ctx, k.id, orphans) // Sweep deletes whatever remains
 	}
 	return at, nil
 }
@@ -92,8 +104,8 @@ func (k keyStore) survey(ctx context.Context, h head) (end uint64, orphans []str
 	}
 }
 
-func (k keyStore) restore(ctx context.Context, s snapshot, restore func(io.Reader) error) error {
-	r := &snapshotReader{parts: k.fetch(ctx, s.part, 0, s.parts, windowBytes/partBytes)}
+func (k keyStore) restore(ctx context.Context, s snapshot, part uint64, restore func(io.Reader) error) error {
+	r := &snapshotReader{parts: k.fetch(ctx, s.part, part, s.parts, windowBytes/partBytes)}
 	defer r.parts.stop()
 	err := restore(r)
 	if r.err != nil {
