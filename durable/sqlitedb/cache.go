@@ -1,0 +1,245 @@
+package sqlitedb
+
+import (
+	"cmp"
+	"container/list"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"example.com/tenure/durable"
+)
+
+const (
+	fileName      = "db"
+	markerName    = "cached.json"
+	markerVersion = 1
+	entryBytes    = 16 << 10 // the directories and the marker of a cached database
+)
+
+// A cache keeps the files of closed databases. Each has a directory with a random name,
+// and whoever removes its entry from the cache owns that directory.
+type cache struct {
+	dir      string
+	maxBytes int64
+
+	mu      sync.Mutex
+	entries map[string]*list.Element
+	order   list.List // of *entry, oldest first
+	bytes   int64
+}
+
+// An entry is a cached database. It does not change.
+type entry struct {
+	marker
+	dir   string
+	info  fs.FileInfo // of the database file when it was cached
+	image *image      // without an open file; nil if an earlier process cached it
+}
+
+// A marker describes a cached database to later processes. No local file is ever synced,
+// so after a power loss the two can have any content.
+type marker struct {
+	Version             int
+	Key                 string
+	Position            durable.Position
+	PageSize, PageCount int
+	Dirty               []uint32
+	Stored              storedSize
+	Digest              string // of the other fields and the pages' checksums
+}
+
+func (k marker) digest(sums []uint32) string {
+	k.Digest = ""
+	text, _ := json.Marshal(k)
+	text, _ = binary.Append(text, be, sums)
+	return fmt.Sprintf("%x", sha256.Sum256(text))
+}
+
+// openCache adopts the databases that an earlier process cached, and deletes those that
+// it left open.
+func openCache(dir string, maxBytes int64) (*cache, error) {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return nil, err
+	}
+	names, err := os.ReadDir(dir)
+	if err != nil {
+		return nil, err
+	}
+	var found []*entry
+	for _, name := range names {
+		e := &entry{dir: filepath.Join(dir, name.Name())}
+		if e.load() {
+			found = append(found, e)
+		} else if err := os.RemoveAll(e.dir); err != nil {
+			return nil, err
+		}
+	}
+	slices.SortFunc(found, func(a, b *entry) int { return a.info.ModTime().Compare(b.info.ModTime()) })
+	c := &cache{dir: dir, maxBytes: maxBytes, entries: make(map[string]*list.Element)}
+	for _, e := range found {
+		c.add(e)
+	}
+	return c, nil
+}
+
+func (e *entry) load() bool {
+	text, err := os.ReadFile(filepath.Join(e.dir, markerName))
+	if err != nil || json.Unmarshal(text, &e.marker) != nil || e.Version != markerVersion || !validPageSize(e.PageSize) {
+		return false
+	}
+	e.info, err = os.Stat(filepath.Join(e.dir, fileName))
+	return err == nil && e.info.Size()/int64(e.PageSize) == int64(e.PageCount)
+}
+
+// take returns the key's cached image, or else an empty one, under a new path. The
+// caller must keep or discard it.
+func (c *cache) take(key string) (*image, error) {
+	dir := filepath.Join(c.dir, rand.Text())
+	if e := c.remove(key, nil); e != nil {
+		m, err := e.open(dir)
+		if err == nil {
+			return m, nil
+		}
+		if err := cmp.Or(os.RemoveAll(e.dir), os.RemoveAll(dir)); err != nil {
+			return nil, err
+		}
+	}
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return nil, err
+	}
+	file, err := createFile(filepath.Join(dir, fileName))
+	if err != nil {
+		return nil, errors.Join(err, os.Remove(dir))
+	}
+	return &image{file: file}, nil
+}
+
+// open moves the entry to dir. It reads the whole file unless this process cached it and
+// it has not been written since.
+func (e *entry) open(dir string) (_ *image, err error) {
+	if err := cmp.Or(os.Rename(e.dir, dir), os.RemoveAll(filepath.Join(dir, markerName))); err != nil {
+		return nil, err
+	}
+	m := cmp.Or(e.image, &image{position: e.Position, pageTable: pageTable{stored: e.Stored}})
+	if m.file, err = os.OpenFile(filepath.Join(dir, fileName), os.O_RDWR, 0); err != nil {
+		return nil, err
+	}
+	info, err := m.file.Stat()
+	if err == nil && e.image != nil && os.SameFile(info, e.info) && unchanged(info, e.info) {
+		return m, nil
+	}
+	if err != nil || m.scan(e.PageSize, e.PageCount) != nil || e.digest(m.sums) != e.Digest {
+		m.file.Close()
+		return nil, errLocalDamage
+	}
+	m.markDirty(e.Dirty)
+	return m, m.file.Truncate(m.size())
+}
+
+// keep caches an image if it matches a position, and discards it otherwise. The cache is
+// optional, so failures are not reported.
+func (c *cache) keep(key string, m *image) {
+	path := m.file.Name()
+	if m.position == (durable.Position{}) || len(m.sums) == 0 {
+		discard(m)
+		return
+	}
+	e := &entry{dir: filepath.Dir(path), image: m, marker: marker{
+		Version: markerVersion, Key: key, Position: m.position,
+		PageSize: m.pageSize, PageCount: len(m.sums), Dirty: m.dirtyPages(), Stored: m.stored,
+	}}
+	e.Digest = e.digest(m.sums)
+	err := cmp.Or(closeLocked(m.file), backdate(path))
+	if err == nil && !m.staging { // the digest does not cover staged records
+		text, _ := json.Marshal(e.marker)
+		err = os.WriteFile(filepath.Join(e.dir, markerName), text, 0o600)
+	}
+	if err == nil {
+		e.info, err = os.Stat(path)
+	}
+	if err != nil {
+		_ = os.RemoveAll(e.dir)
+		return
+	}
+	c.add(e)
+}
+
+// discard deletes an image. The next start deletes whatever remains.
+func discard(m *image) {
+	_ = m.file.Close()
+	_ = os.RemoveAll(filepath.Dir(m.file.Name()))
+}
+
+func (e *entry) size() int64 { return e.info.Size() + entryBytes }
+
+// add replaces the key's entry, and evicts the oldest entries beyond the size limit.
+func (c *cache) add(e *entry) {
+	c.mu.Lock()
+	evicted := []*entry{c.removeLocked(e.Key)}
+	if e.size() > c.maxBytes {
+		evicted = append(evicted, e) // and not every other entry first
+	} else {
+		c.entries[e.Key] = c.order.PushBack(e)
+		for c.bytes += e.size(); c.bytes > c.maxBytes; {
+			evicted = append(evicted, c.removeLocked(c.order.Front().Value.(*entry).Key))
+		}
+	}
+	c.mu.Unlock()
+	for _, e := range evicted {
+		_ = e.delete()
+	}
+}
+
+// remove takes the key's entry out of the cache and returns it, or nil. If only is not
+// nil, it takes no other entry.
+func (c *cache) remove(key string, only *entry) *entry {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if element := c.entries[key]; element == nil || only != nil && element.Value != only {
+		return nil
+	}
+	return c.removeLocked(key)
+}
+
+func (c *cache) removeLocked(key string) *entry {
+	element := c.entries[key]
+	if element == nil {
+		return nil
+	}
+	e := c.order.Remove(element).(*entry)
+	delete(c.entries, key)
+	c.bytes -= e.size()
+	return e
+}
+
+func (e *entry) delete() error {
+	if e == nil {
+		return nil
+	}
+	return os.RemoveAll(e.dir)
+}
+
+// evict deletes the entries for which unwanted returns true. It holds no lock meanwhile.
+func (c *cache) evict(unwanted func(key string, p durable.Position, age time.Duration) bool) {
+	c.mu.Lock()
+	entries := make([]*entry, 0, len(c.entries))
+	for element := c.order.Front(); element != nil; element = element.Next() {
+		entries = append(entries, element.Value.(*entry))
+	}
+	c.mu.Unlock()
+	for _, e := range entries {
+		if unwanted(e.Key, e.Position, time.Since(e.info.ModTime())) {
+			_ = c.remove(e.Key, e).delete()
+		}
+	}
+}

@@ -1,0 +1,82 @@
+package sqlitedb
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+
+	"example.com/tenure"
+)
+
+// The header of a database file, from https://sqlite.org/fileformat2.html.
+const (
+	fileMagic         = "SQLite format 3\x00"
+	fileHeaderBytes   = 100
+	journalModeOffset = 18 // two bytes: 1 for a rollback journal, and 2 for a WAL
+)
+
+// load replaces the image with a checked copy of a database file, in WAL mode.
+func (m *image) load(path string, maxBytes int64) error {
+	invalid := func(problem, bound string) error {
+		return &tenure.InvalidError{Field: "Options.Import", Value: fmt.Sprintf("%q (%s)", path, problem), Bound: bound}
+	}
+	resolved, err := filepath.EvalSymlinks(path) // SQLite keeps its journals next to the target
+	if err != nil {
+		return err
+	}
+	info, err := os.Stat(resolved)
+	switch {
+	case err != nil:
+		return err
+	case !info.Mode().IsRegular():
+		return invalid("not a regular file", "a SQLite database")
+	case info.Size() > maxBytes:
+		return invalid(byteCount(info.Size()).String(), fmt.Sprintf("at most %v (Config.MaxImportBytes)", byteCount(maxBytes)))
+	}
+	const unused = "a database that is not in use; close it with sqlite3, or copy it with VACUUM INTO"
+	if err := cmp.Or(m.reset(), copyFile(m.file, resolved, info.Size())); err != nil {
+		return err
+	}
+	if after, err := os.Stat(resolved); err != nil || !unchanged(info, after) {
+		return invalid("it changed during the import", unused)
+	}
+	for _, suffix := range []string{"-wal", "-journal"} {
+		if hasContent(resolved + suffix) {
+			return invalid("its "+suffix+" file is not empty", unused)
+		}
+	}
+	pageSize, pageCount, err := checkFile(m.file, info.Size())
+	if err != nil {
+		return invalid(err.Error(), "an intact, unencrypted SQLite database")
+	}
+	if _, err := m.file.WriteAt([]byte{2, 2}, journalModeOffset); err != nil {
+		return err
+	}
+	return cmp.Or(m.scan(pageSize, pageCount), m.file.Truncate(m.size()))
+}
+
+func copyFile(to *os.File, path string, size int64) error {
+	from, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer from.Close()
+	_, err = io.Copy(to, io.LimitReader(from, size))
+	return err
+}
+
+// hasContent reports whether a journal may hold a transaction. SQLite marks a rollback
+// journal as finished by truncating it or by zeroing its header.
+func hasContent(path string) bool {
+	file, err := os.Open(path)
+	if err != nil {
+		return !errors.Is(err, os.ErrNotExist)
+	}
+	defer file.Close()
+	var first [1]byte
+	_, err = file.Read(first[:])
+	return err != io.EOF && (err != nil || first[0] != 0)
+}

@@ -1,0 +1,184 @@
+package sqlitedb
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"example.com/tenure/durable"
+)
+
+const (
+	// A snapshot is due after snapshotRecords records plus one per MiB of the database, or
+	// when the records are larger than both the database and snapshotLogBytes.
+	snapshotRecords  = 256
+	snapshotLogBytes = 4 << 20
+	snapshotRetry    = 10 * time.Second
+
+	snapshotRecordBytes = 1 << 20
+	closeWaitBytes      = 16 << 20 // Close abandons an upload that has more left
+)
+
+var errLocalDamage = errors.New("the local file differs from the log")
+
+// A snapshot uploads the database as of one record. The files it reads must not change.
+type snapshot struct {
+	seq     uint64
+	table   pageTable // a copy
+	changed []uint32  // the pages that the stored snapshot lacks
+	read    func(number uint32, page []byte) error
+
+	abandoned atomic.Bool
+	done      chan struct{} // closed once table.stored and err are final
+	err       error
+}
+
+func (s *shipper) snapshotDue() bool {
+	size := s.image.size()
+	return s.snapshot == nil && time.Now().After(s.retryAfter) &&
+		(s.log.Backlog() >= snapshotRecords+uint64(size>>20) || s.image.stored.LogBytes >= max(size, snapshotLogBytes))
+}
+
+// newSnapshot captures the state at the end of the log.
+func (s *shipper) newSnapshot(read func(uint32, []byte) error) *snapshot {
+	m := s.image
+	table := pageTable{pageSize: m.pageSize, sums: slices.Clone(m.sums), stored: m.stored}
+	defer clear(m.dirty)
+	return &snapshot{seq: s.log.Position().Seq, table: table, changed: m.dirtyPages(), read: read, done: make(chan struct{})}
+}
+
+// beginSnapshot starts an upload in the background. The follower must be frozen, and
+// stay so until endSnapshot.
+func (s *shipper) beginSnapshot() {
+	f, frames, pageCount := s.follower, s.follower.frames, s.follower.pageCount
+	var inWAL map[uint32]uint32
+	s.snapshot = s.newSnapshot(func(number uint32, page []byte) (err error) {
+		if inWAL == nil {
+			if inWAL, err = f.lastFrames(0, frames, pageCount); err != nil {
+				return err
+			}
+		}
+		if frame, ok := inWAL[number]; ok {
+			return f.readFrame(frame, page)
+		}
+		return s.image.readPage(number, page)
+	})
+	go s.snapshot.upload(s.lease.Context(), s.log)
+}
+
+// snapshotNow writes a snapshot before SQLite has the file.
+func (s *shipper) snapshotNow(ctx context.Context) error {
+	p := s.newSnapshot(s.image.readPage)
+	s.snapshot = p
+	p.upload(ctx, s.log)
+	_ = s.endSnapshot() // it returns p.err or nil
+	return p.err
+}
+
+// endSnapshot waits for the upload. A failure loses nothing, so it is retried later
+// unless the log or the local file is unusable.
+func (s *shipper) endSnapshot() error {
+	p, stored := s.snapshot, &s.image.stored
+	<-p.done
+	s.snapshot = nil
+	switch {
+	case p.err == nil:
+		*stored = storedSize{stored.LogBytes - p.table.stored.LogBytes, p.table.stored.SnapshotBytes, p.table.stored.Layers}
+	case errors.Is(p.err, durable.ErrBroken), errors.Is(p.err, errLocalDamage):
+		return p.err
+	default:
+		s.image.markDirty(p.changed)
+		s.retryAfter = time.Now().Add(snapshotRetry)
+	}
+	return nil
+}
+
+// finished reports whether there is an upload, and it has ended.
+func (p *snapshot) finished() bool {
+	if p == nil {
+		return false
+	}
+	select {
+	case <-p.done:
+		return true
+	default:
+		return false
+	}
+}
+
+// abandonIfLarge does not cancel the context, because an interrupted head swap would
+// break the log.
+func (p *snapshot) abandonIfLarge() { p.abandoned.Store(true) }
+
+// upload adds the changed pages to the stored snapshot as a layer. It replaces the
+// snapshot instead once that would be twice the database's size, or have more than one
+// layer per MiB. Records, layers and replacements thus each cost at most the changed pages.
+func (p *snapshot) upload(ctx context.Context, log *durable.Log) {
+	defer close(p.done)
+	size, stored := p.table.size(), &p.table.stored
+	if added := int64(len(p.changed)) * int64(p.table.pageSize); stored.SnapshotBytes+added < 2*size && stored.Layers<<20 < size {
+		if p.err = log.Extend(ctx, p.seq, p.layer(p.changed)); !errors.Is(p.err, durable.ErrCheckpointRequired) {
+			return
+		}
+	}
+	all := make([]uint32, len(p.table.sums))
+	for i := range all {
+		all[i] = uint32(i + 1)
+	}
+	stored.SnapshotBytes, stored.Layers = 0, 0
+	p.err = log.Checkpoint(ctx, p.seq, p.layer(all))
+}
+
+func (p *snapshot) layer(numbers []uint32) io.Reader {
+	p.table.stored.Layers++
+	return &layerReader{snapshot: p, numbers: numbers, record: record{flags: flagFirst, pageSize: p.table.pageSize, pageCount: uint32(len(p.table.sums))}}
+}
+
+// A layerReader streams pages as records, and fails on a page that differs from the log.
+type layerReader struct {
+	*snapshot
+	numbers []uint32 // not yet read
+	record  record
+	unread  []byte
+}
+
+func (l *layerReader) Read(b []byte) (int, error) {
+	if len(l.unread) == 0 {
+		if err := l.fill(); err != nil {
+			return 0, err
+		}
+	}
+	n := copy(b, l.unread)
+	l.unread = l.unread[n:]
+	return n, nil
+}
+
+func (l *layerReader) fill() error {
+	r := &l.record
+	switch {
+	case len(l.numbers) == 0 && r.flags != flagFirst:
+		return io.EOF
+	case l.abandoned.Load() && len(l.numbers) > closeWaitBytes/r.pageSize:
+		return errors.New("abandoned")
+	}
+	defer r.reset()
+	count := min(len(l.numbers), snapshotRecordBytes/r.pageSize)
+	r.reserve(count)
+	for _, number := range l.numbers[:count] {
+		page := r.add(number)
+		if err := l.read(number, page); err != nil {
+			return err
+		}
+		if crc32.Checksum(page, castagnoli) != l.table.sums[number-1] {
+			return fmt.Errorf("%w in page %d", errLocalDamage, number)
+		}
+	}
+	l.numbers, l.unread = l.numbers[count:], r.encode()
+	l.table.stored.SnapshotBytes += r.size()
+	return nil
+}
