@@ -359,3 +359,27 @@ func TestBackgroundCallsCloseWhatTheyWake(t *testing.T) {
 		}
 	})
 }
+
+// Each replica's only place is taken by a call that waits for the other replica.
+func TestNestedCallsTakeNoPlace(t *testing.T) {
+	callTest(t, func(t *testing.T, c *callFleet) {
+		limit := func(cfg *fleet.Config[string]) { cfg.MaxRunning = 1 }
+		replicas := []*callReplica{c.join("a", true, limit), c.join("b", true, limit)}
+		names := []string{replicas[0].wake(t, "a"), replicas[1].wake(t, "b")}
+		inner := registerAll("inner", func(_ context.Context, book string, _ int) (string, error) { return book, nil }, replicas...)
+		outer := registerAll("outer", func(ctx context.Context, _ string, i int) (string, error) {
+			time.Sleep(time.Millisecond)
+			return inner[i](ctx, names[1-i], 0)
+		}, replicas...)
+		var callers sync.WaitGroup
+		for i := range replicas {
+			callers.Go(func() {
+				start := time.Now()
+				if _, err := outer[i](t.Context(), names[i], i); err != nil || time.Since(start) != time.Millisecond {
+					t.Errorf("after %v: %v", time.Since(start), err)
+				}
+			})
+		}
+		callers.Wait()
+	})
+}

@@ -1,0 +1,124 @@
+package service
+
+import (
+	"cmp"
+	"flag"
+	"fmt"
+	"os"
+	"strings"
+
+	"example.com/tenure/internal/input"
+	"example.com/tenure/internal/settings"
+	"example.com/tenure/node"
+)
+
+// insecureFlag has the same name as in 'tenure serve'.
+const insecureFlag = "insecure-listen-beyond-loopback"
+
+// Flags returns default options and declares their flags; see [Options.AddFlags].
+func Flags(flags *flag.FlagSet) *Options {
+	o := new(Options)
+	o.AddFlags(flags)
+	return o
+}
+
+// AddFlags declares the flags of a replica. The current values of o are their defaults.
+// An environment variable replaces the default: TENURE_ID for --id, TENURE_TLS_CERT
+// for --tls-cert, and so on. [Start] reports an invalid variable.
+func (o *Options) AddFlags(flags *flag.FlagSet) {
+	own := flag.NewFlagSet("", flag.ContinueOnError)
+	own.StringVar(&o.ID, "id", cmp.Or(o.ID, defaultID), "`name` of this replica and its node")
+	own.StringVar(&o.HTTP, "http", cmp.Or(o.HTTP, defaultHTTP), "`HOST:PORT` on which the service listens")
+	own.StringVar(&o.Advertise, "advertise", o.Advertise, "`HOST:PORT` at which other replicas reach --http (default from --http or --peers)")
+	own.StringVar(&o.Admin, "admin", o.Admin, "`HOST:PORT` for /livez, /readyz, /metrics and /debug/pprof/ (default a free loopback port)")
+	peers := &list[node.Peer]{items: &o.Peers, parse: parsePeer}
+	own.Var(peers, "peers", "the voters as `ID=HOST:PORT,...`; other replicas are clients (default this one alone at "+defaultNode+")")
+	own.StringVar(&o.NodeListen, "node-listen", o.NodeListen, "`HOST:PORT` on which a voter's node listens (default from --peers)")
+	cluster := &list[string]{items: &o.Cluster, parse: func(addr string) (string, error) { return addr, nil }}
+	own.Var(cluster, "cluster", "standalone nodes as `HOST:PORT,...`, instead of --peers")
+	own.StringVar(&o.Bootstrap, "bootstrap", o.Bootstrap, "`auto` creates a cluster when all voters are empty, manual waits for 'tenure init'"+ifEmpty(o.Bootstrap, " (default manual beyond loopback)"))
+	own.DurationVar(&o.TTL, "ttl", o.TTL, "lease TTL")
+	own.StringVar(&o.Data, "data", o.Data, "data `directory`; a voter's node uses DATA/node-ID"+ifEmpty(o.Data, " (default SERVICE-data)"))
+	own.StringVar(&o.Store, "store", o.Store, "`directory or URL` of the tenants' data, shared by all replicas"+ifEmpty(o.Store, " (default DATA/store)"))
+	own.StringVar(&o.TLSCert, "tls-cert", o.TLSCert, "certificate `file` (PEM); enables mutual TLS for the cluster and between replicas")
+	own.StringVar(&o.TLSKey, "tls-key", o.TLSKey, "private key `file` (PEM)")
+	own.StringVar(&o.TLSCA, "tls-ca", o.TLSCA, "trusted CA certificates `file` (PEM)")
+	own.StringVar(&o.TLS.NodeName, "tls-node-name", o.TLS.NodeName, "`name` that identifies node certificates, if not the default")
+	own.Func("allow", "grant read, lease or admin to certificate names, as `ROLE[:PREFIX]=NAME,...`", func(text string) error { return settings.Allow(&o.TLS, text) })
+	own.BoolVar(&o.TLS.Migrate, "tls-migrate", o.TLS.Migrate, "also accept and dial plain text; only while migrating to TLS")
+	own.BoolVar(&o.Insecure, insecureFlag, o.Insecure, "use plain text on any address; anyone who connects to a node has every right")
+	own.DurationVar(&o.ShutdownDelay, "shutdown-delay", o.ShutdownDelay, "time between becoming unready and draining, for load balancers")
+	own.DurationVar(&o.ShutdownTimeout, "shutdown-timeout", cmp.Or(o.ShutdownTimeout, defaultShutdownTimeout), "limit for the whole shutdown")
+	own.BoolVar(&o.Verbose, "verbose", o.Verbose, "log at debug level")
+	own.BoolVar(&o.LogJSON, "log-json", o.LogJSON, "log in JSON")
+
+	o.variables = &variables{flags: flags, invalid: make(map[string]error)}
+	own.VisitAll(func(f *flag.Flag) {
+		flags.Var(f.Value, f.Name, f.Usage) // first, so that the help shows no variable's value
+		o.variables.read(f)
+	})
+	peers.given, cluster.given = false, false // a flag replaces the variable's list
+}
+
+func ifEmpty(value, text string) string {
+	if value != "" {
+		return ""
+	}
+	return text
+}
+
+// parsePeer keeps the address as it was written, because its scheme may require TLS.
+func parsePeer(item string) (node.Peer, error) {
+	id, _, err := input.Peer("peer", item)
+	_, addr, _ := strings.Cut(item, "=")
+	return node.Peer{ID: id, Addr: addr}, err
+}
+
+// A list is a repeatable flag. Its first occurrence replaces the default.
+type list[T any] struct {
+	items *[]T
+	parse func(string) (T, error)
+	given bool
+}
+
+func (l *list[T]) String() string { return "" }
+
+func (l *list[T]) Set(text string) error {
+	if !l.given {
+		*l.items, l.given = nil, true
+	}
+	for _, field := range input.Split(text) {
+		item, err := l.parse(field)
+		if err != nil {
+			return err
+		}
+		*l.items = append(*l.items, item)
+	}
+	return nil
+}
+
+// variables records what the environment contributed to the options.
+type variables struct {
+	flags   *flag.FlagSet
+	known   []string
+	invalid map[string]error // by flag
+}
+
+func (v *variables) read(f *flag.Flag) {
+	name := settings.Variable("TENURE_", f.Name)
+	v.known = append(v.known, name)
+	if value := strings.TrimSpace(os.Getenv(name)); value != "" {
+		if err := f.Value.Set(value); err != nil {
+			v.invalid[f.Name] = fmt.Errorf("invalid value %.100q for %s: %w; see --%s in --help", input.Redact(value), name, err, f.Name)
+		}
+	}
+}
+
+// err returns the error of an invalid variable that no flag has replaced.
+func (v *variables) err() (err error) {
+	if v != nil {
+		v.flags.Visit(func(f *flag.Flag) { delete(v.invalid, f.Name) })
+		v.flags.VisitAll(func(f *flag.Flag) { err = cmp.Or(err, v.invalid[f.Name]) })
+	}
+	return err
+}

@@ -1,0 +1,326 @@
+package service
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"example.com/tenure"
+	"example.com/tenure/auth"
+	"example.com/tenure/durable"
+	"example.com/tenure/internal/input"
+	"example.com/tenure/internal/settings"
+	"example.com/tenure/internal/wire"
+	"example.com/tenure/node"
+)
+
+const (
+	defaultID              = "r1"
+	defaultHTTP            = "127.0.0.1:8001"
+	defaultNode            = "127.0.0.1:7501"
+	defaultAdmin           = "127.0.0.1:0"
+	defaultShutdownTimeout = 30 * time.Second
+)
+
+// Options configure a replica. The zero value is a single replica on loopback, with
+// its data in files. Errors name a field by its flag; see [Flags].
+type Options struct {
+	// ID names the replica and its node. The default is r1.
+	ID string
+	// HTTP is the address on which the service listens. The default is 127.0.0.1:8001.
+	HTTP string
+	// Advertise is the address at which other replicas reach HTTP. The default is
+	// HTTP, or this replica's host in Peers if HTTP names no single interface.
+	Advertise string
+	// Admin is the address of the probes, metrics and profiles. The default is a
+	// free port on loopback, which is logged.
+	Admin string
+
+	// Peers lists the replicas that embed a voting node. Every other replica is a
+	// client of them. The default is this replica alone, at 127.0.0.1:7501.
+	Peers []node.Peer
+	// NodeListen is the address on which the node listens. The default is this
+	// replica's address in Peers.
+	NodeListen string
+	// Cluster lists standalone nodes, and replaces Peers.
+	Cluster []string
+	// Bootstrap is "auto" or "manual"; see [node.Config.ManualBootstrap]. The default
+	// is manual unless the peers and the advertised address are on loopback.
+	Bootstrap string
+	// TTL, if not zero, replaces fleet.Config.TTL.
+	TTL time.Duration
+
+	// Data is the data directory. A node uses DATA/node-ID. The default is NAME-data.
+	Data string
+	// Store is the directory or URL of the tenants' data. All replicas must reach the
+	// same store. The default is DATA/store.
+	Store string
+	// Schemes are the kinds of URL that Store may be, such as those of the module
+	// example.com/tenure/durable/remote. Any other URL is refused.
+	Schemes durable.Schemes
+
+	// TLSCert, TLSKey and TLSCA are PEM files. They enable mutual TLS for the cluster
+	// and between replicas. The service's own clients still use plain HTTP.
+	TLSCert, TLSKey, TLSCA string
+	// TLS holds further settings, such as roles, and Credentials in place of the files.
+	TLS auth.TLS
+	// Insecure allows addresses beyond loopback without TLS.
+	Insecure bool
+
+	// ShutdownDelay is how long the replica keeps its tenants after it has become
+	// unready, so that load balancers can stop sending requests.
+	ShutdownDelay time.Duration
+	// ShutdownTimeout limits the whole shutdown, including the delay. The default is 30 s.
+	ShutdownTimeout time.Duration
+
+	// Logger replaces the default, which writes to standard error: the replica's
+	// lifecycle, and the warnings of the node and the fleet.
+	Logger hclog.Logger
+	// Verbose and LogJSON set the default logger's level to debug, and its format.
+	Verbose, LogJSON bool
+
+	// Network replaces TCP for the node and for outgoing connections, as in a fault test.
+	Network node.Network
+	// ConfigureNode, if set, can change a voter's configuration before the node starts.
+	ConfigureNode func(*node.Config)
+	// ConfigureServer, if set, can change the service's server before it starts.
+	ConfigureServer func(*http.Server)
+
+	variables *variables // nil without flags
+}
+
+// resolve validates o and returns it with the defaults filled in. It creates nothing.
+func (o Options) resolve(name string) (Options, error) {
+	o.ID = cmp.Or(strings.TrimSpace(o.ID), defaultID)
+	o.Data = cmp.Or(o.Data, name+"-data")
+	o.ShutdownTimeout = cmp.Or(o.ShutdownTimeout, defaultShutdownTimeout)
+	for _, step := range []func() error{
+		o.variables.err,
+		func() error { return checkNames(name, o.ID) },
+		o.checkDurations,
+		func() error { return o.resolveTLS(name) },
+		o.resolveCluster,
+		o.checkNodeCertificate,
+		o.resolveAddresses,
+		o.resolveDirectories,
+	} {
+		if err := step(); err != nil {
+			return o, err
+		}
+	}
+	return o, nil
+}
+
+func invalid(flag, value, bound string) error {
+	return &tenure.InvalidError{Field: flag, Value: fmt.Sprintf("%.100q", input.Redact(value)), Bound: bound}
+}
+
+func checkNames(name, id string) error {
+	if len(name) > 64 || strings.ContainsAny(name, "/?") || tenure.ValidateKey(name) != nil {
+		return invalid("service name", name, "1 to 64 bytes of UTF-8 without control characters, slashes and question marks")
+	}
+	return checkID("--id", id)
+}
+
+// checkID applies the rule for node IDs, so that any replica can become a voter.
+func checkID(flag, id string) error {
+	const allowed = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-"
+	if id == "" || len(id) > node.MaxIDBytes || strings.Trim(id, allowed) != "" {
+		return invalid(flag, id, fmt.Sprintf("an ID of 1 to %d letters, digits, dots, dashes and underscores", node.MaxIDBytes))
+	}
+	return nil
+}
+
+func (o *Options) checkDurations() error {
+	switch {
+	case o.TTL != 0 && tenure.ValidateTTL(o.TTL, tenure.MaxTTL) != nil:
+		return invalid("--ttl", o.TTL.String(), fmt.Sprintf("whole milliseconds from %v to %v", tenure.MinTTL, tenure.MaxTTL))
+	case o.ShutdownTimeout < time.Second:
+		return invalid("--shutdown-timeout", o.ShutdownTimeout.String(), "at least 1s")
+	case o.ShutdownDelay < 0 || o.ShutdownDelay > o.ShutdownTimeout/2:
+		return invalid("--shutdown-delay", o.ShutdownDelay.String(), fmt.Sprintf("from 0s to %v, half of --shutdown-timeout", o.ShutdownTimeout/2))
+	}
+	return nil
+}
+
+func (o *Options) resolveTLS(name string) error {
+	if files, err := (settings.TLSFiles{Cert: o.TLSCert, Key: o.TLSKey, CA: o.TLSCA}).Load(); err != nil {
+		return fmt.Errorf("--tls-cert, --tls-key and --tls-ca must be given together, as PEM files: %w", err)
+	} else if files != nil {
+		o.TLS.Credentials = files
+	}
+	if o.TLS.Credentials == nil && (o.TLS.Migrate || o.TLS.Allow != nil || o.TLS.Tokens != nil) {
+		return errors.New("--allow, --tls-migrate and tokens require --tls-cert, --tls-key and --tls-ca")
+	}
+	if err := o.tls().ValidateReplica(name + "/"); err != nil {
+		return fmt.Errorf("--tls-cert: %w", err)
+	}
+	return nil
+}
+
+func (o *Options) checkNodeCertificate() error {
+	if o.tls() != nil && o.nodeAddr() != "" {
+		if err := o.TLS.RequireNode(); err != nil {
+			return fmt.Errorf("--tls-cert: %w", err)
+		}
+	}
+	return nil
+}
+
+// tls returns nil without credentials.
+func (o *Options) tls() *auth.TLS {
+	if o.TLS.Credentials == nil {
+		return nil
+	}
+	return &o.TLS
+}
+
+func (o *Options) resolveCluster() (err error) {
+	listed, cluster := o.Peers, o.Cluster
+	if len(listed) > 0 && len(cluster) > 0 {
+		return errors.New("--peers and --cluster are mutually exclusive: replicas either embed the nodes or use standalone ones")
+	}
+	if len(listed)+len(cluster) == 0 {
+		listed = []node.Peer{{ID: o.ID, Addr: defaultNode}}
+	}
+	o.Peers, o.Cluster = nil, nil
+	for _, addr := range cluster {
+		if addr, err = o.dialAddr("--cluster", addr); err != nil {
+			return err
+		}
+		if !slices.Contains(o.Cluster, addr) {
+			o.Cluster = append(o.Cluster, addr)
+		}
+	}
+	for _, p := range listed {
+		p.Addr, err = o.dialAddr("--peers", p.Addr)
+		if err = cmp.Or(checkID("--peers", p.ID), err); err != nil {
+			return err
+		}
+		switch same := slices.IndexFunc(o.Peers, func(q node.Peer) bool { return q.ID == p.ID || q.Addr == p.Addr }); {
+		case same < 0:
+			o.Peers = append(o.Peers, p)
+		case o.Peers[same] != p:
+			return invalid("--peers", p.ID+"="+p.Addr, "a list without repeated IDs or addresses")
+		}
+	}
+	return nil
+}
+
+// nodeAddr returns this replica's address in Peers, or "" for a client.
+func (o *Options) nodeAddr() string {
+	if i := slices.IndexFunc(o.Peers, func(p node.Peer) bool { return p.ID == o.ID }); i >= 0 {
+		return o.Peers[i].Addr
+	}
+	return ""
+}
+
+// nodeAddrs returns the addresses of all nodes.
+func (o *Options) nodeAddrs() []string {
+	addrs := slices.Clone(o.Cluster)
+	for _, p := range o.Peers {
+		addrs = append(addrs, p.Addr)
+	}
+	return addrs
+}
+
+func (o *Options) resolveAddresses() (err error) {
+	if o.HTTP, err = o.listenAddr("--http", cmp.Or(o.HTTP, defaultHTTP)); err != nil {
+		return err
+	}
+	if o.Admin, err = parseListenAddr("--admin", cmp.Or(o.Admin, defaultAdmin)); err != nil {
+		return err
+	}
+	if o.NodeListen = cmp.Or(o.NodeListen, o.nodeAddr()); o.NodeListen != "" {
+		if o.NodeListen, err = o.listenAddr("--node-listen", o.NodeListen); err != nil {
+			return err
+		}
+	}
+	if o.Advertise != "" {
+		if o.Advertise, err = o.dialAddr("--advertise", o.Advertise); err != nil {
+			return err
+		}
+		host, port, _ := net.SplitHostPort(o.Advertise)
+		o.Advertise = net.JoinHostPort(host, port) // a template puts either kind of IP address in brackets
+	} else if o.advertisedHost() == "" {
+		return invalid("--advertise", "", "the HOST:PORT at which other replicas reach this one, because --http names no single interface")
+	}
+	mode := "auto"
+	for _, addr := range append(o.nodeAddrs(), net.JoinHostPort(o.advertisedHost(), "0")) {
+		if !settings.IsLoopback(addr) {
+			mode = "manual"
+		}
+	}
+	o.Bootstrap, err = input.Choice("--bootstrap", cmp.Or(o.Bootstrap, mode), "auto", "manual")
+	return err
+}
+
+// advertisedHost returns the host at which other replicas reach this one, or "".
+func (o *Options) advertisedHost() string {
+	for _, addr := range []string{o.Advertise, o.HTTP, o.nodeAddr()} {
+		if host, _, _ := net.SplitHostPort(addr); host != "" && !net.ParseIP(host).IsUnspecified() {
+			return host
+		}
+	}
+	return ""
+}
+
+func (o *Options) dialAddr(flag, text string) (string, error) {
+	addr, err := input.Addr(flag, text)
+	return addr, cmp.Or(err, wire.ValidateAddr(flag, addr, true), o.checkPlainText(flag, text))
+}
+
+func (o *Options) listenAddr(flag, text string) (string, error) {
+	addr, err := parseListenAddr(flag, text)
+	return addr, cmp.Or(err, o.checkPlainText(flag, text))
+}
+
+func parseListenAddr(flag, text string) (string, error) {
+	addr := input.TrimAddr(text)
+	_, port, _ := net.SplitHostPort(addr)
+	if _, err := strconv.ParseUint(port, 10, 16); err != nil {
+		return "", invalid(flag, text, "HOST:PORT with a port from 0 to 65535")
+	}
+	return addr, nil
+}
+
+// checkPlainText refuses an address that needs TLS if there are no credentials.
+func (o *Options) checkPlainText(flag, text string) error {
+	const fix = "set --tls-cert, --tls-key and --tls-ca"
+	switch {
+	case o.tls() != nil:
+	case input.WantsTLS(text):
+		return invalid(flag, text, "an address without https: or "+fix)
+	case !o.Insecure && !settings.IsLoopback(input.TrimAddr(text)):
+		return invalid(flag, text, "a loopback address without TLS: "+fix+", or --"+insecureFlag)
+	}
+	return nil
+}
+
+func (o *Options) resolveDirectories() (err error) {
+	if o.Data, err = input.Path("--data", o.Data); err != nil {
+		return err
+	}
+	if strings.Contains(o.Data, "://") {
+		return invalid("--data", o.Data, "a directory; pass a URL as --store")
+	}
+	if o.Store, err = input.Path("--store", cmp.Or(o.Store, filepath.Join(o.Data, "store"))); err != nil {
+		return err
+	}
+	if _, err := os.Stat(o.nodeDir()); err == nil && o.nodeAddr() == "" {
+		return fmt.Errorf("--peers does not list --id %q, but %s holds its node, which would stop voting: list it, or run 'tenure remove %[1]s' and then delete that directory", o.ID, o.nodeDir())
+	}
+	return nil
+}
+
+func (o *Options) nodeDir() string { return filepath.Join(o.Data, "node-"+o.ID) }

@@ -1,0 +1,304 @@
+// Package service runs one replica of a fleet in production: an embedded node or a
+// client, TLS, a durable store, probes, metrics and graceful shutdown.
+//
+//	options := service.Flags(flag.CommandLine)
+//	flag.Parse()
+//	r, err := service.Start(ctx, "notes", options)
+//	f, err := service.Join(ctx, r, fleet.Config[*notebook]{...})
+//	err = r.Serve(ctx, mux)
+//
+// The replicas in [Options.Peers] embed a voting node. Every other replica is a
+// client, so scaling never changes the cluster's membership.
+//
+// The package has no global state, and each of its parts can be used without it.
+package service
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"os/signal"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"example.com/tenure/auth"
+	"example.com/tenure/client"
+	"example.com/tenure/durable"
+	"example.com/tenure/fleet"
+	"example.com/tenure/internal/logqueue"
+	"example.com/tenure/internal/settings"
+	"example.com/tenure/node"
+)
+
+// maxVoters is the size above which more voters only slow the cluster down.
+const maxVoters = 7
+
+// A Replica is one process of a service. Call [Join] and then [Replica.Serve], once each.
+type Replica struct {
+	name    string
+	options Options
+	log     *logqueue.Logger // the replica's lifecycle
+	partLog hclog.Logger     // for the node and the fleet
+
+	node     *node.Node // nil on a client
+	cluster  *client.Client
+	location *durable.Location
+	store    *durable.Store
+	listener net.Listener
+	admin    *http.Server
+	fleet    member // nil before Join
+
+	// alive is cancelled with the cause when the replica must exit, and at Close.
+	alive             context.Context
+	fail              context.CancelCauseFunc
+	background        sync.WaitGroup
+	unready           atomic.Pointer[string] // the reason, or nil
+	lateRequests      atomic.Uint64          // counts requests during the shutdown
+	overdue           atomic.Bool            // the shutdown has exceeded its timeout
+	close, closeFleet func() error           // each runs once
+
+	mu      sync.Mutex
+	metrics []func(io.Writer) error
+}
+
+// A member is a [fleet.Fleet] of any tenant type.
+type member interface {
+	Calls(http.Handler) http.Handler
+	Wrap(http.Handler) http.Handler
+	FromReplica(net.Addr) bool
+	Drain(context.Context) error
+}
+
+var errClosed = errors.New("the replica is closed")
+
+// SignalContext returns a context that is cancelled at the first SIGINT or SIGTERM.
+// A second signal ends the process immediately, which is safe.
+func SignalContext() context.Context {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	context.AfterFunc(ctx, stop)
+	return ctx
+}
+
+// Start starts a replica of the service with that name, which is also its fleet's.
+// It validates the options before it creates anything; nil means the defaults.
+//
+// Start opens the listeners and a voter's node, and then waits until the cluster
+// responds and the store is usable. Meanwhile the node votes, and the replica logs
+// what it waits for. It gives up only when ctx is cancelled or the node fails.
+func Start(ctx context.Context, name string, options *Options) (*Replica, error) {
+	o, err := cmp.Or(options, new(Options)).resolve(name)
+	if err != nil {
+		return nil, err
+	}
+	location, err := o.Schemes.Open(ctx, o.Store)
+	if err != nil {
+		return nil, fmt.Errorf("--store: %w", err)
+	}
+	r := &Replica{name: name, options: o, location: location, store: durable.New(location.Backend)}
+	r.alive, r.fail = context.WithCancelCause(context.Background())
+	r.close = sync.OnceValue(r.closeAll)
+	r.setUnready("starting")
+	r.AddMetrics(r.store.WriteMetrics)
+	r.openLogs()
+	if err = r.open(ctx); err == nil {
+		err = r.awaitDependencies(ctx)
+	}
+	if err != nil {
+		return nil, errors.Join(err, r.Close())
+	}
+	r.background.Go(r.watchBinding)
+	r.setUnready("joining the fleet")
+	return r, nil
+}
+
+func (r *Replica) openLogs() {
+	o := &r.options
+	logger := func(level hclog.Level) hclog.Logger {
+		if o.Verbose {
+			level = hclog.Debug
+		}
+		return cmp.Or(o.Logger, hclog.New(&hclog.LoggerOptions{Name: r.name, Level: level, JSONFormat: o.LogJSON, Exclude: isFirstElection}))
+	}
+	r.log, r.partLog = logqueue.New(logger(hclog.Info)), logger(hclog.Warn)
+	o.Logger = r.log
+	if files, ok := o.TLS.Credentials.(*auth.FileSet); ok && o.TLSCert != "" {
+		files.Warn = func(err error) { r.log.Warn("keeping the previous certificates", "error", err) }
+	}
+}
+
+// isFirstElection matches Raft's warning about the election that every new cluster needs.
+func isFirstElection(_ hclog.Level, message string, args ...any) bool {
+	return message == "heartbeat timeout reached, starting election" && len(args) > 1 && fmt.Sprint(args[1]) == ""
+}
+
+// open binds all ports before it creates the node's directory.
+func (r *Replica) open(ctx context.Context) (err error) {
+	o := &r.options
+	// Listen before joining, so that the fleet never advertises another process's port.
+	if r.listener, err = net.Listen("tcp", o.HTTP); err != nil {
+		return fmt.Errorf("--http: %w", err)
+	}
+	_, port, _ := net.SplitHostPort(r.listener.Addr().String())
+	o.Advertise = cmp.Or(o.Advertise, net.JoinHostPort(o.advertisedHost(), port))
+	o.HTTP = r.listener.Addr().String()
+	admin, err := net.Listen("tcp", o.Admin)
+	if err != nil {
+		return fmt.Errorf("--admin: %w", err)
+	}
+	o.Admin = admin.Addr().String()
+	r.serveAdmin(admin)
+
+	// A voter uses a client too, so that it can hand its tenants over if its node fails.
+	if r.cluster, err = client.Dial(client.Config{Addrs: o.nodeAddrs(), TLS: o.tls(), Network: o.Network}); err != nil {
+		return err
+	}
+	r.logOptions()
+	if o.nodeAddr() == "" {
+		return nil
+	}
+	if o.Network == nil || o.Network == node.TCP() {
+		l, err := net.Listen("tcp", o.NodeListen)
+		if err != nil {
+			return fmt.Errorf("--node-listen, or this replica's address in --peers: %w", err)
+		}
+		_ = l.Close() // the node listens only after it has created its directory
+	}
+	cfg := node.Config{
+		ID: o.ID, Listen: o.NodeListen, Advertise: o.nodeAddr(), Peers: o.Peers, Dir: o.nodeDir(),
+		ManualBootstrap: o.Bootstrap == "manual", TLS: o.tls(), Network: o.Network, Logger: r.partLog,
+	}
+	if o.ConfigureNode != nil {
+		o.ConfigureNode(&cfg)
+	}
+	if r.node, err = node.Open(ctx, cfg); err != nil {
+		return fmt.Errorf("start the node in --data: %w", err)
+	}
+	r.AddMetrics(r.node.WriteMetrics)
+	r.background.Go(func() {
+		select {
+		case <-r.node.Done():
+			r.fail(fmt.Errorf("node %s stopped: %w", o.ID, r.node.Err()))
+		case <-r.alive.Done():
+		}
+	})
+	return nil
+}
+
+// logOptions logs what is valid in the options, but may be a mistake.
+func (r *Replica) logOptions() {
+	o := &r.options
+	if o.variables != nil {
+		for _, miss := range settings.NearMisses(os.Environ(), o.variables.known) {
+			r.log.Warn("ignoring an unknown environment variable", "name", miss.Name, "similar", miss.Meant)
+		}
+	}
+	voters := len(o.Peers)
+	if voters > 0 && o.nodeAddr() == "" {
+		r.log.Info("this replica is a client and does not vote, because --peers does not list it", "id", o.ID)
+	}
+	if voters > 0 && voters%2 == 0 {
+		r.log.Warn("--peers lists an even number of voters, which tolerate no more failures than one voter fewer", "voters", voters)
+	}
+	if voters > maxVoters {
+		r.log.Warn("--peers lists so many voters that every commit is slower; list three or five, and run the other replicas as clients", "voters", voters)
+	}
+	if o.Bootstrap == "auto" && o.nodeAddr() != "" && !settings.IsLoopback(o.nodeAddr()) {
+		r.log.Warn("voters that all start without their data will create a second cluster; set --bootstrap manual in production")
+	}
+}
+
+// during returns a context that is also cancelled when the replica must exit.
+func (r *Replica) during(ctx context.Context) (context.Context, func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	stop := context.AfterFunc(r.alive, cancel)
+	return ctx, func() { stop(); cancel() }
+}
+
+// Join makes the replica a member of its fleet. It sets the Name, Cluster, Replica,
+// Addr and TLS of cfg, and the Logger unless cfg has one. A MaxRunning of 0 becomes
+// [fleet.AutoRunning]. The replica closes the fleet. After an error, call [Replica.Close].
+func Join[T any](ctx context.Context, r *Replica, cfg fleet.Config[T]) (*fleet.Fleet[T], error) {
+	if r.fleet != nil {
+		return nil, errors.New("service.Join: the replica has already joined its fleet")
+	}
+	o := &r.options
+	cfg.Name, cfg.Cluster, cfg.Replica, cfg.Addr, cfg.TLS = r.name, r.cluster, o.ID, o.Advertise, o.tls()
+	cfg.TTL, cfg.Logger = cmp.Or(o.TTL, cfg.TTL), cmp.Or(cfg.Logger, r.partLog)
+	cfg.MaxRunning = cmp.Or(cfg.MaxRunning, fleet.AutoRunning)
+	if cfg.Transport == nil && o.Network != nil {
+		cfg.Transport = transportOn(o.Network)
+	}
+	ctx, cancel := r.during(ctx)
+	defer cancel()
+	f, err := fleet.Join(ctx, cfg)
+	if err != nil {
+		return nil, cmp.Or(context.Cause(r.alive), err)
+	}
+	r.fleet, r.closeFleet, r.listener = f, sync.OnceValue(f.Close), f.Listener(r.listener)
+	r.AddMetrics(f.WriteMetrics)
+	return f, nil
+}
+
+func transportOn(network node.Network) *http.Transport {
+	return &http.Transport{
+		MaxIdleConnsPerHost: 256, IdleConnTimeout: time.Minute,
+		DialContext: func(ctx context.Context, _, addr string) (net.Conn, error) {
+			ctx, cancel := context.WithTimeout(ctx, time.Second)
+			defer cancel()
+			return network.Dial(ctx, addr)
+		},
+	}
+}
+
+// Store returns the store of the tenants' data. It is bound to the fleet.
+func (r *Replica) Store() *durable.Store { return r.store }
+
+// Cluster returns a client of the lease cluster, for example for locks. It is valid
+// until the replica is closed.
+func (r *Replica) Cluster() *client.Client { return r.cluster }
+
+// Options returns the options in effect, with the defaults, the addresses of the
+// listeners and the logger filled in.
+func (r *Replica) Options() Options { return r.options }
+
+// Close stops the replica without handing its tenants over first. [Replica.Serve]
+// calls it, and it can be called again.
+func (r *Replica) Close() error {
+	if r.overdue.Load() { // a deferred Close must not delay the exit
+		return nil
+	}
+	return r.close()
+}
+
+func (r *Replica) closeAll() error {
+	r.fail(errClosed)
+	var errs []error
+	if r.listener != nil {
+		_ = r.listener.Close() // the server may have closed it
+	}
+	if r.fleet != nil {
+		errs = append(errs, r.closeFleet())
+	}
+	if r.admin != nil {
+		errs = append(errs, r.admin.Close())
+	}
+	r.background.Wait()
+	errs = append(errs, r.location.Close())
+	if r.cluster != nil {
+		errs = append(errs, r.cluster.Close())
+	}
+	if r.node != nil {
+		errs = append(errs, r.node.Close())
+	}
+	r.log.Flush(time.Second)
+	return errors.Join(errs...)
+}

@@ -1,0 +1,199 @@
+package service
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"example.com/tenure"
+	"example.com/tenure/holder"
+	"example.com/tenure/internal/fleet/keys"
+)
+
+const (
+	headerTimeout = 10 * time.Second
+	// closeShare is the fraction of ShutdownTimeout, as a divisor, that is reserved
+	// for closing the fleet and the node.
+	closeShare = 6
+	// quietPeriod is how long no replica must have drained before a voter's node stops.
+	quietPeriod = time.Second
+)
+
+// Serve serves handler until ctx is cancelled or the replica fails. It then becomes
+// unready, waits for ShutdownDelay, hands the tenants over, finishes the running
+// requests and closes the replica, all within ShutdownTimeout.
+//
+// It returns nil after a complete shutdown that ctx requested.
+func (r *Replica) Serve(ctx context.Context, handler http.Handler) error {
+	if r.fleet == nil || handler == nil {
+		return errors.Join(errors.New("service: Serve needs a handler, and a successful Join"), r.Close())
+	}
+	server := &http.Server{
+		Handler: r.closeWhenUnready(r.fleet.Calls(r.fleet.Wrap(handler))), ReadHeaderTimeout: headerTimeout,
+		ErrorLog: r.log.StandardLogger(&hclog.StandardLoggerOptions{ForceLevel: hclog.Warn}),
+	}
+	closeUnusedAtShutdown(server)
+	if r.options.ConfigureServer != nil {
+		r.options.ConfigureServer(server)
+	}
+	r.unready.Store(nil)
+	go func() {
+		if err := server.Serve(r.listener); err != http.ErrServerClosed {
+			r.fail(fmt.Errorf("serve --http: %w", err))
+		}
+	}()
+	r.log.Info("listening", "id", r.options.ID, "http", r.options.HTTP, "admin", r.options.Admin)
+
+	running, cancel := r.during(ctx)
+	defer cancel()
+	sweeps := sweeper{r.store, r.name + "/sweep", holder.Config{Store: r.cluster, Replica: r.options.ID, TTL: r.options.TTL, Logger: r.partLog}}
+	r.background.Go(func() { sweeps.run(running) })
+	<-running.Done()
+	cause := context.Cause(r.alive)
+	r.setUnready("shutting down")
+	if cause != nil {
+		r.log.Error("shutting down after a failure", "error", cause)
+	} else {
+		r.log.Info("shutting down")
+	}
+
+	done := make(chan error, 1)
+	go func() { done <- r.shutDown(server, cause) }()
+	select {
+	case err := <-done:
+		return errors.Join(cause, err)
+	case <-time.After(r.options.ShutdownTimeout):
+		r.overdue.Store(true)
+		return errors.Join(cause, fmt.Errorf("the shutdown did not finish within --shutdown-timeout %v; the remaining leases will expire", r.options.ShutdownTimeout))
+	}
+}
+
+// closeWhenUnready moves clients with persistent connections to other replicas during
+// the shutdown. Closing an idle connection instead would race with the next request.
+func (r *Replica) closeWhenUnready(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+		if r.unready.Load() != nil {
+			r.lateRequests.Add(1)
+			local, _ := req.Context().Value(http.LocalAddrContextKey).(net.Addr)
+			if !r.fleet.FromReplica(local) && req.Header.Get("Upgrade") == "" {
+				w.Header().Set("Connection", "close")
+			}
+		}
+		next.ServeHTTP(w, req)
+	})
+}
+
+// closeUnusedAtShutdown saves the 5 s for which Shutdown waits on a connection that has
+// carried no request. Connection pools leave such connections behind.
+func closeUnusedAtShutdown(server *http.Server) {
+	var unused sync.Map
+	server.ConnState = func(conn net.Conn, state http.ConnState) {
+		if state == http.StateNew {
+			unused.Store(conn, nil)
+		} else {
+			unused.Delete(conn)
+		}
+	}
+	server.RegisterOnShutdown(func() {
+		for conn := range unused.Range {
+			_ = conn.(net.Conn).Close()
+		}
+	})
+}
+
+// awaitLull waits briefly for requests to cease. Other replicas learn of the last move
+// a moment late, and cannot repeat a request that meets a closing connection.
+func (r *Replica) awaitLull(ctx context.Context) {
+	for range 10 {
+		if seen := r.lateRequests.Load(); !sleep(ctx, 100*time.Millisecond) || r.lateRequests.Load() == seen {
+			return
+		}
+	}
+}
+
+func (r *Replica) shutDown(server *http.Server, cause error) error {
+	timeout := r.options.ShutdownTimeout
+	ctx, cancel := context.WithTimeout(context.Background(), timeout-timeout/closeShare)
+	defer cancel()
+	var drainErr, stopErr error
+	if r.canHandOver(cause) {
+		time.Sleep(r.options.ShutdownDelay)
+		drainErr = r.fleet.Drain(ctx)
+		r.awaitLull(ctx)
+		if err := server.Shutdown(ctx); err != nil {
+			stopErr = fmt.Errorf("wait for running requests: %w", err)
+		}
+	}
+	_ = server.Close() // its only error is from the listener
+	_ = r.closeFleet() // close reports its error
+	if r.node != nil && r.node.Err() == nil {
+		r.awaitOtherDrains(ctx)
+		if endsQuorum(r.node.Status()) {
+			r.log.Warn("this voter's exit ends the quorum; no tenant is served until a majority of the voters runs again", "id", r.options.ID)
+		}
+	}
+	return errors.Join(drainErr, stopErr, r.close())
+}
+
+// canHandOver reports whether the replica may keep serving while its tenants move.
+func (r *Replica) canHandOver(cause error) bool {
+	lostOnlyNode := r.node != nil && r.node.Err() != nil && len(r.options.Peers) == 1
+	return !lostOnlyNode && !errors.Is(cause, errStoreChanged) && cause != errClosed
+}
+
+// awaitOtherDrains returns once no replica has been draining for quietPeriod.
+// Replicas that stop together need the nodes to release their leases.
+func (r *Replica) awaitOtherDrains(ctx context.Context) {
+	for last := time.Now(); time.Since(last) < quietPeriod && ctx.Err() == nil; sleep(ctx, quietPeriod/10) {
+		attempt, cancel := context.WithTimeout(ctx, quietPeriod)
+		page, err := r.node.List(attempt, tenure.Listing{Prefix: keys.Fleet(r.name).Members(), Limit: tenure.MaxListing})
+		cancel()
+		if err == nil && len(page.Views) == 0 {
+			return
+		}
+		if slices.ContainsFunc(page.Views, isDraining) {
+			last = time.Now()
+		}
+	}
+}
+
+// isDraining reads a member key.
+func isDraining(v tenure.View) bool {
+	_, query, _ := strings.Cut(v.Record.Key, "?")
+	attrs, _ := url.ParseQuery(query)
+	return v.Record.Held && !v.Expired && attrs.Has("leaving")
+}
+
+// endsQuorum reports whether the other reachable voters are no majority. It is false
+// for a cluster of one node, whose exit always ends it.
+func endsQuorum(s tenure.Status) bool {
+	voters, others := 0, 0
+	for _, m := range s.Members {
+		if m.Voter {
+			voters++
+			if m.Reachable && m.ID != s.ID {
+				others++
+			}
+		}
+	}
+	return voters > 1 && others == voters/2
+}
+
+// sleep returns false if ctx is cancelled first.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}

@@ -1,0 +1,81 @@
+package service
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"example.com/tenure"
+	"example.com/tenure/durable"
+)
+
+// A dependency is something that a replica needs before it joins its fleet.
+type dependency struct {
+	waiting string // the log message and the reason for being unready
+	check   func(context.Context) error
+	timeout time.Duration // of one check
+	pause   time.Duration // between checks
+	quiet   time.Duration // a wait that is normal, and is not logged
+}
+
+const reminderInterval = time.Minute
+
+// awaitDependencies waits for the cluster and then for the store. The node keeps voting
+// meanwhile: a store's outage must not end the quorum, and 'tenure data adopt' needs it.
+func (r *Replica) awaitDependencies(ctx context.Context) error {
+	ctx, cancel := r.during(ctx)
+	defer cancel()
+	for _, d := range []dependency{
+		{"waiting for the cluster", r.checkCluster, 2 * time.Second, 50 * time.Millisecond, 3 * time.Second},
+		{"waiting for the store", r.checkStore, storeTimeout, time.Second, 0},
+	} {
+		if err := r.await(ctx, d); err != nil {
+			return cmp.Or(context.Cause(r.alive), err)
+		}
+	}
+	return nil
+}
+
+func (r *Replica) await(ctx context.Context, d dependency) error {
+	r.setUnready(d.waiting)
+	for logAt := time.Now().Add(d.quiet); ; {
+		attempt, cancel := context.WithTimeout(ctx, d.timeout)
+		err := d.check(attempt)
+		cancel()
+		if err == nil {
+			return nil
+		}
+		r.setUnready(d.waiting + ": " + err.Error())
+		if ctx.Err() == nil && !time.Now().Before(logAt) {
+			r.log.Warn(d.waiting, "error", err, "admin", r.options.Admin)
+			logAt = time.Now().Add(reminderInterval)
+		}
+		if !sleep(ctx, d.pause) {
+			return fmt.Errorf("%s: %w; last attempt: %v", d.waiting, ctx.Err(), err)
+		}
+	}
+}
+
+// checkCluster includes a voter's own node, or a rollout would stop the next voter too early.
+func (r *Replica) checkCluster(ctx context.Context) error {
+	if r.node != nil {
+		if err := r.node.Ready(); err != nil {
+			return err
+		}
+	}
+	_, err := r.cluster.List(ctx, tenure.Listing{Prefix: r.name + "/", Limit: 1})
+	return err
+}
+
+// checkStore binds first, so that nothing is written to a wrong store.
+func (r *Replica) checkStore(ctx context.Context) error {
+	err := r.store.Bind(ctx, r.cluster, r.name)
+	if err == nil {
+		err = durable.Probe(ctx, r.location.Backend)
+	}
+	if err != nil {
+		return fmt.Errorf("--store %s: %w", r.location, err)
+	}
+	return nil
+}

@@ -1,0 +1,93 @@
+package service
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"example.com/tenure"
+	"example.com/tenure/durable"
+	"example.com/tenure/holder"
+	"example.com/tenure/lock"
+)
+
+const (
+	storeTimeout  = 20 * time.Second // of Bind, Probe and similar short operations
+	sweepInterval = 24 * time.Hour
+	sweepRetry    = 10 * time.Minute // after a failure, or while another replica sweeps
+)
+
+var errStoreChanged = errors.New("the cluster's record of the fleet's store has changed")
+
+// watchBinding fails the replica when the fleet adopts another store. That requires all
+// replicas to have left, but this one may have been paused.
+func (r *Replica) watchBinding() {
+	for r.alive.Err() == nil {
+		if err := r.store.WatchBinding(r.alive, r.cluster, r.name); err != nil {
+			sleep(r.alive, time.Second)
+			continue
+		}
+		ctx, cancel := context.WithTimeout(r.alive, storeTimeout)
+		if err := r.store.Bind(ctx, r.cluster, r.name); err != nil {
+			r.fail(fmt.Errorf("%w: --store %s: %w", errStoreChanged, r.location, err))
+		}
+		cancel()
+	}
+}
+
+// A sweeper lets one replica sweep the store daily. The store keeps the time of the
+// last sweep, so restarts neither repeat nor postpone it.
+type sweeper struct {
+	store  *durable.Store
+	key    string // of the lock
+	holder holder.Config
+}
+
+func (s sweeper) run(ctx context.Context) {
+	for {
+		wait, err := s.untilDue(ctx)
+		if err == nil && wait <= 0 {
+			wait, err = sweepRetry, s.sweep(ctx)
+		}
+		if err != nil && ctx.Err() == nil && !errors.Is(err, tenure.ErrHeld) {
+			s.holder.Logger.Warn("cannot sweep the store; leftover objects remain", "error", err)
+		}
+		if err != nil {
+			wait = sweepRetry
+		}
+		if !sleep(ctx, wait) {
+			return
+		}
+	}
+}
+
+func (s sweeper) untilDue(ctx context.Context) (time.Duration, error) {
+	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
+	defer cancel()
+	last, err := s.store.LastSweep(ctx)
+	if time.Until(last) > sweepInterval { // written with a wrong clock
+		return 0, err
+	}
+	return time.Until(last.Add(sweepInterval)), err
+}
+
+func (s sweeper) sweep(ctx context.Context) error {
+	h, err := holder.New(s.holder)
+	if err != nil {
+		return err
+	}
+	defer func() { // it releases the lock, which otherwise expires
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+		defer cancel()
+		_ = h.Close(ctx)
+	}()
+	locked, _, err := lock.New(h).TryLock(ctx, s.key)
+	if err != nil {
+		return err
+	}
+	if wait, err := s.untilDue(locked); err != nil || wait > 0 { // another replica has just finished
+		return err
+	}
+	return s.store.Sweep(locked)
+}
