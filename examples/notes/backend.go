@@ -2,7 +2,6 @@ package main
 
 import "example.com/tenure/durable"
 
-// openBackend interprets --store. Replace this file to use PostgreSQL or S3.
-func openBackend(location string) (durable.Backend, error) {
-	return durable.Dir(location), nil
-}
+// schemes are the kinds of URL that --store accepts besides a directory. The README
+// shows the version of this file that links PostgreSQL and S3.
+var schemes durable.Schemes

@@ -17,6 +17,7 @@ import (
 
 	jepsenlite "example.com/tenure/jepsen-lite"
 	"example.com/tenure/node"
+	"example.com/tenure/service"
 )
 
 const (
@@ -26,7 +27,10 @@ const (
 
 func TestMain(m *testing.M) {
 	if routes := os.Getenv(envRoutes); routes != "" {
-		log.Fatal(run(context.Background(), os.Args[1:], relayed{node.TCP(), strings.Fields(routes)}))
+		if err := run(service.SignalContext(), os.Args[1:], relayed{node.TCP(), strings.Fields(routes)}); err != nil {
+			log.Fatal(err)
+		}
+		return
 	}
 	os.Exit(m.Run())
 }

@@ -1,61 +1,40 @@
 // Command notes is a multi-tenant service with on-demand tenants, durable state and
-// deletion. Each replica embeds a node of the lease cluster. Start reading at serve.
+// deletion. The replicas in --peers embed a node of the lease cluster.
 package main
 
 import (
 	"context"
-	"errors"
+	"flag"
+	"fmt"
 	"log"
 	"os"
-	"os/signal"
-	"syscall"
 	"time"
 
-	"example.com/tenure/durable"
 	"example.com/tenure/node"
+	"example.com/tenure/service"
 )
 
 func main() {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	context.AfterFunc(ctx, stop) // a second signal exits immediately
-	if err := run(ctx, os.Args[1:], node.TCP()); err != nil {
+	if err := run(service.SignalContext(), os.Args[1:], node.TCP()); err != nil {
 		log.Fatal(err)
 	}
 }
 
+// run takes the network, so that the chaos test can intercept connections.
 func run(ctx context.Context, args []string, network node.Network) error {
-	s, err := parseFlags(args)
-	if err != nil {
+	// In your own service, omit Bootstrap: it is then manual beyond loopback.
+	options := &service.Options{TTL: 3 * time.Second, Bootstrap: "auto", Data: "notes-data", Schemes: schemes, Network: network}
+	flags := flag.NewFlagSet("notes", flag.ExitOnError)
+	options.AddFlags(flags)
+	idle := flags.Duration("idle", 5*time.Minute, "close a tenant after this long without a request")
+	if err := flags.Parse(args); err != nil {
 		return err
 	}
-	backend, err := openBackend(s.store)
-	if err != nil {
-		return err
+	if flags.NArg() > 0 {
+		return fmt.Errorf("unexpected argument %q; see --help", flags.Arg(0))
 	}
-	if err := durable.Probe(ctx, backend); err != nil {
-		return err
+	if *idle != 0 && *idle < time.Millisecond {
+		return fmt.Errorf("invalid --idle %v: must be at least 1ms", *idle)
 	}
-	r, err := openReplica(ctx, s, network)
-	if err != nil {
-		return err
-	}
-	defer r.listener.Close()
-	store := durable.New(backend)
-	go sweepHourly(ctx, store)
-	log.Printf("%s is listening on %s: PUT /notes/TENANT/ID, GET or DELETE /notes/TENANT", r.id, r.listener.Addr())
-	return errors.Join(serve(ctx, r, store), r.closeNode("notes"))
-}
-
-// sweepHourly removes what crashed or paused replicas left in the store.
-func sweepHourly(ctx context.Context, store *durable.Store) {
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(time.Hour):
-			if err := store.Sweep(ctx); err != nil {
-				log.Print(err)
-			}
-		}
-	}
+	return serve(ctx, options, *idle)
 }

@@ -158,13 +158,15 @@ func TestThreeReplicasWithTLS(t *testing.T) {
 }
 
 func TestInvalidFlags(t *testing.T) {
+	t.Chdir(t.TempDir())
 	for args, want := range map[string]string{
-		"--peers r2=127.0.0.1:1": "does not list",
-		"--tls-cert cert":        "together",
-		"--http :8001":           "loopback",
-		"serve":                  "unexpected argument",
+		"--idle 1ns":                             "--idle",
+		"--store postgres://app:secret@db/notes": "--store",
+		"--tls-cert cert":                        "together",
+		"--http :8001":                           "loopback",
+		"serve":                                  "unexpected argument",
 	} {
-		if _, err := parseFlags(strings.Fields(args)); err == nil || !strings.Contains(err.Error(), want) {
+		if err := run(t.Context(), strings.Fields(args), node.TCP()); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %q", args, err, want)
 		}
 	}
