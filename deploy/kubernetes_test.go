@@ -20,7 +20,11 @@ import (
 type pods struct {
 	t       *testing.T
 	dir     string
-	program string
+	app     string   // the StatefulSet's name
+	program string   // the CLI
+	command []string // what a container runs, before the manifest's arguments
+	node    string   // the node's address inside a pod
+	probe   string   // the readiness URL, with %s for the pod's address
 	args    []string
 	tag     string // of this test's namespaces
 	subnet  string
@@ -42,19 +46,11 @@ func TestKubernetes(t *testing.T) {
 	if _, err := exec.LookPath("ip"); err != nil {
 		t.Skip("no ip on this machine's PATH")
 	}
-	p := &pods{t: t, dir: t.TempDir(), tag: fmt.Sprintf("t%d-", os.Getpid()%100000), subnet: fmt.Sprintf("10.74.%d.", os.Getpid()%256),
-		running: map[string]*exec.Cmd{}, logs: map[string]*bytes.Buffer{}, addrs: map[string]string{}}
-	p.program = filepath.Join(p.dir, "tenure")
-	p.run("go", "build", "-o", p.program, "../cmd/tenure")
-	p.run(p.program, "cert", "ca", "--dir", p.dir)
-	p.run(p.program, "cert", "node", "node", "--dir", p.dir)
-	p.readManifest()
-	if out, err := exec.Command("ip", "link", "add", p.bridge(), "type", "bridge").CombinedOutput(); err != nil {
-		t.Skipf("no network of its own for this test: %s", out)
+	p, err := newPods(t, "tenure", "kubernetes.yaml")
+	if err != nil {
+		t.Skip(err)
 	}
-	t.Cleanup(func() { _ = exec.Command("ip", "link", "del", p.bridge()).Run() })
-	p.run("ip", "addr", "add", p.subnet+"254/24", "dev", p.bridge())
-	p.run("ip", "link", "set", p.bridge(), "up")
+	p.command, p.node, p.probe = []string{p.program, "serve"}, "127.0.0.1:7400", "https://%s:7400/readyz"
 
 	for i := range 3 { // at once, as podManagementPolicy says
 		p.start(i)
@@ -76,8 +72,26 @@ func TestKubernetes(t *testing.T) {
 	p.ready(2)
 }
 
+// newPods returns an error if it cannot create a network.
+func newPods(t *testing.T, app, manifest string) (*pods, error) {
+	p := &pods{t: t, app: app, dir: t.TempDir(), tag: fmt.Sprintf("t%d-", os.Getpid()%100000), subnet: fmt.Sprintf("10.74.%d.", os.Getpid()%256),
+		running: map[string]*exec.Cmd{}, logs: map[string]*bytes.Buffer{}, addrs: map[string]string{}}
+	p.program = filepath.Join(p.dir, "tenure")
+	p.run("go", "build", "-o", p.program, "../cmd/tenure")
+	p.run(p.program, "cert", "ca", "--dir", p.dir)
+	p.run(p.program, "cert", "node", "node", "--dir", p.dir)
+	p.readManifest(manifest)
+	if out, err := exec.Command("ip", "link", "add", p.bridge(), "type", "bridge").CombinedOutput(); err != nil {
+		return nil, fmt.Errorf("no network of its own for this test: %s", out)
+	}
+	t.Cleanup(func() { _ = exec.Command("ip", "link", "del", p.bridge()).Run() })
+	p.run("ip", "addr", "add", p.subnet+"254/24", "dev", p.bridge())
+	p.run("ip", "link", "set", p.bridge(), "up")
+	return p, nil
+}
+
 func (p *pods) bridge() string     { return p.tag + "br" }
-func (p *pods) name(i int) string  { return fmt.Sprint("tenure-", i) }
+func (p *pods) name(i int) string  { return fmt.Sprint(p.app, "-", i) }
 func (p *pods) space(i int) string { return fmt.Sprint(p.tag, i) }
 func (p *pods) run(args ...string) {
 	p.t.Helper()
@@ -90,7 +104,7 @@ func (p *pods) run(args ...string) {
 func (p *pods) init() {
 	p.t.Helper()
 	in := func(command string) []string {
-		return []string{"ip", "netns", "exec", p.space(0), p.program, command,
+		return []string{"ip", "netns", "exec", p.space(0), p.program, command, "--addr=" + p.node,
 			"--tls-cert=" + p.dir + "/node.crt", "--tls-key=" + p.dir + "/node.key", "--tls-ca=" + p.dir + "/ca.crt"}
 	}
 	for deadline := time.Now().Add(90 * time.Second); ; time.Sleep(200 * time.Millisecond) {
@@ -106,8 +120,8 @@ func (p *pods) init() {
 }
 
 // readManifest takes the arguments of the container.
-func (p *pods) readManifest() {
-	text, err := os.ReadFile("kubernetes.yaml")
+func (p *pods) readManifest(path string) {
+	text, err := os.ReadFile(path)
 	if err != nil {
 		p.t.Fatal(err)
 	}
@@ -139,9 +153,9 @@ func (p *pods) start(i int) {
 	if err := os.MkdirAll(filepath.Join(p.dir, name), 0o700); err != nil {
 		p.t.Fatal(err)
 	}
-	args := []string{"netns", "exec", space, p.program, "serve"}
+	args := append([]string{"netns", "exec", space}, p.command...)
 	for _, arg := range p.args {
-		args = append(args, strings.NewReplacer("$(POD)", name, "$(NAMESPACE)", "test", "=/data", "="+filepath.Join(p.dir, name)).Replace(arg))
+		args = append(args, strings.NewReplacer("$(POD)", name, "$(POD_IP)", addr, "$(NAMESPACE)", "test", "=/data", "="+filepath.Join(p.dir, name)).Replace(arg))
 	}
 	c := exec.Command("ip", args...)
 	p.logs[name] = &bytes.Buffer{}
@@ -160,7 +174,7 @@ func (p *pods) resolve() {
 	var hosts strings.Builder
 	hosts.WriteString("127.0.0.1 localhost\n")
 	for name, addr := range p.addrs {
-		fmt.Fprintf(&hosts, "%s %s.tenure.test.svc\n", addr, name)
+		fmt.Fprintf(&hosts, "%s %s.%s.test.svc\n", addr, name, p.app)
 	}
 	for i := range 5 {
 		dir := filepath.Join("/etc/netns", p.space(i))
@@ -193,7 +207,7 @@ func (p *pods) ready(which ...int) {
 	deadline := time.Now().Add(90 * time.Second)
 	for _, i := range which {
 		for {
-			answer, err := client.Get("https://" + p.addrs[p.name(i)] + ":7400/readyz")
+			answer, err := client.Get(fmt.Sprintf(p.probe, p.addrs[p.name(i)]))
 			if err == nil {
 				answer.Body.Close()
 				if answer.StatusCode == http.StatusOK {

@@ -1,11 +1,12 @@
 #!/usr/bin/env bash
-# Replaces the outdated pods of the StatefulSet in kubernetes.yaml. It evicts them,
-# so the disruption budget protects the majority. It waits for as long as another
-# pod is unready, and is safe to interrupt and repeat.
+# Replaces the outdated pods of the StatefulSet in kubernetes.yaml or service.yaml. It
+# evicts them, so the disruption budget protects the majority. It waits for as long as
+# another pod is unready, and is safe to interrupt and repeat.
 #
-# Usage: rollout.sh NAMESPACE
+# Usage: rollout.sh NAMESPACE [STATEFULSET]
 set -euo pipefail
-namespace=${1:?usage: rollout.sh NAMESPACE}
+namespace=${1:?usage: rollout.sh NAMESPACE [STATEFULSET]}
+name=${2:-tenure} # also the value of its pods' app label
 
 get() { kubectl --namespace="$namespace" get "$@"; }
 
@@ -16,14 +17,14 @@ evict() {
 }
 
 for (( ; ; )); do
-	state=$(get statefulset tenure -o 'jsonpath={.metadata.generation},{.status.observedGeneration},{.status.updateRevision},{.spec.replicas},{.status.updatedReplicas},{.status.readyReplicas}')
+	state=$(get statefulset "$name" -o 'jsonpath={.metadata.generation},{.status.observedGeneration},{.status.updateRevision},{.spec.replicas},{.status.updatedReplicas},{.status.readyReplicas}')
 	IFS=, read -r generation observed revision replicas updated ready <<<"$state"
 	if [ "$generation" = "$observed" ]; then
 		echo "${updated:=0} of $replicas pods updated, ${ready:=0} ready"
 		if [ "$updated" = "$replicas" ] && [ "$ready" = "$replicas" ]; then
 			exit
 		fi
-		outdated=$(get pods -l "app=tenure,controller-revision-hash,controller-revision-hash!=$revision" -o 'jsonpath={range .items[*]}{.metadata.name},{.metadata.uid} {end}')
+		outdated=$(get pods -l "app=$name,controller-revision-hash,controller-revision-hash!=$revision" -o 'jsonpath={range .items[*]}{.metadata.name},{.metadata.uid} {end}')
 		for pod in $outdated; do
 			if response=$(evict "${pod%,*}" "${pod#*,}"); then
 				echo "evicted ${pod%,*}"
