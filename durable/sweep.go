@@ -13,8 +13,9 @@ import (
 // A Scanner is a [Backend] that can list the objects of all IDs at once. [Store.Sweep]
 // then needs no listing per key, and no request at all for an erased key.
 type Scanner interface {
-	// Scan yields ID/NAME for every name that List would yield, preferably grouped by ID,
-	// and stops after an error. The caller may use the backend meanwhile.
+	// Scan yields ID/NAME for every name that List would yield, and optionally ID/head.
+	// It should group them by ID, and stops after an error. The caller may use the backend
+	// meanwhile.
 	Scan(ctx context.Context) iter.Seq2[string, error]
 }
 
@@ -142,7 +143,7 @@ func groupByID(paths iter.Seq2[string, error]) iter.Seq2[objectGroup, error] {
 				return
 			}
 			id, name, _ := strings.Cut(path, "/")
-			if !isKeyID(id) {
+			if !isKeyID(id) || name == "head" {
 				continue
 			}
 			if id != group.id || len(group.names) == deleteBatch {

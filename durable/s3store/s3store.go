@@ -122,19 +122,26 @@ func (b *backend) Delete(ctx context.Context, id string, names []string) error {
 }
 
 func (b *backend) List(ctx context.Context, id string) iter.Seq2[string, error] {
-	return b.children(ctx, *b.key(id, ""))
+	return b.children(ctx, *b.key(id, ""), aws.String("/"))
 }
 
-func (b *backend) IDs(ctx context.Context) iter.Seq2[string, error] { return b.children(ctx, b.prefix) }
+func (b *backend) IDs(ctx context.Context) iter.Seq2[string, error] {
+	return b.children(ctx, b.prefix, aws.String("/"))
+}
 
-// children yields the names directly under a prefix, except the head.
-func (b *backend) children(ctx context.Context, prefix string) iter.Seq2[string, error] {
+// Scan implements [durable.Scanner].
+func (b *backend) Scan(ctx context.Context) iter.Seq2[string, error] {
+	return b.children(ctx, b.prefix, nil)
+}
+
+// children yields the names under a prefix, up to the delimiter if any, except "head".
+func (b *backend) children(ctx context.Context, prefix string, delimiter *string) iter.Seq2[string, error] {
 	return func(yield func(string, error) bool) {
 		emit := func(key *string) bool {
 			name := strings.TrimSuffix(strings.TrimPrefix(aws.ToString(key), prefix), "/")
 			return name == "" || name == headName || yield(name, nil)
 		}
-		input := &s3.ListObjectsV2Input{Bucket: &b.bucket, Prefix: &prefix, Delimiter: aws.String("/")}
+		input := &s3.ListObjectsV2Input{Bucket: &b.bucket, Prefix: &prefix, Delimiter: delimiter}
 		for pages := s3.NewListObjectsV2Paginator(b.client, input); pages.HasMorePages(); {
 			page, err := pages.NextPage(ctx)
 			if err == nil && isIncomplete(page) {
