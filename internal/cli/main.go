@@ -119,7 +119,7 @@ func verbs() []verb {
 		devVerb, serveVerb, initVerb,
 		acquireVerb, renewVerb, releaseVerb, forgetVerb, getVerb, listVerb, watchVerb, historyVerb,
 		runVerb,
-		fleetVerb,
+		fleetVerb, dataVerb,
 		statusVerb, membersVerb, joinVerb, removeVerb, transferVerb,
 		backupVerb, inspectVerb, restoreVerb,
 		certVerb, clusterVerb, pruneVerb, finalizeVerb,

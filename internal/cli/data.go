@@ -1,0 +1,333 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/signal"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+
+	"example.com/tenure"
+	"example.com/tenure/durable"
+)
+
+var dataVerb = verb{
+	name:    "data",
+	summary: "list, export, verify, copy or restore the tenant data in a store",
+	help: `
+A STORE is a directory, postgres://USER@HOST/DATABASE or s3://BUCKET/PREFIX.
+URLs need a released binary. Only restore and adopt contact the cluster.
+
+  list                      each key's size, records since its snapshot, and epoch
+  show [KEY]                the same for one key; without KEY, the store's identity
+  export KEY PATH           write a key to a new directory, or a SQLite key to a file
+  verify                    check every checksum, and name each damaged key
+  copy FROM TO              copy or back up a store while the fleet runs; repeatable
+  restore KEY --from STORE  replace one tenant while the fleet runs
+  adopt                     make the store the fleet's; no replica may be in the fleet
+
+The exit code is 1 if a key is damaged or fails, after all others were handled.
+
+  tenure data list --store /var/lib/notes/store
+  tenure data copy /var/lib/notes/store /backup/notes
+  tenure data restore ann --from /backup/notes --store /var/lib/notes/store
+`,
+	prepare: prepareData,
+}
+
+const storeVariable = "TENURE_STORE"
+
+// A dataCall is one call of 'tenure data'.
+type dataCall struct {
+	*call
+	args               []string
+	store, from, fleet *string
+	upTo               uint64
+	empty              *bool
+	where              *place
+
+	opened []*durable.Location
+}
+
+// A dataAction is a subcommand of 'tenure data'.
+type dataAction struct {
+	name     string
+	operands []string // an optional one is in brackets
+	flags    []string
+	run      func(*dataCall, context.Context) error
+}
+
+var dataActions = []dataAction{
+	{"list", nil, []string{"store"}, (*dataCall).list},
+	{"show", []string{"[KEY]"}, []string{"store"}, (*dataCall).show},
+	{"export", []string{"KEY", "PATH"}, []string{"store"}, (*dataCall).export},
+	{"verify", nil, []string{"store"}, (*dataCall).verify},
+	{"copy", []string{"FROM", "TO"}, nil, (*dataCall).copy},
+	{"restore", []string{"KEY"}, []string{"store", "from", "up-to", "fleet"}, (*dataCall).restore},
+	{"adopt", nil, []string{"store", "fleet", "empty"}, (*dataCall).adopt},
+}
+
+func prepareData(c *call) action {
+	d := &dataCall{call: c}
+	var chosen dataAction
+	c.operand("ACTION", func(name string) error {
+		i := slices.IndexFunc(dataActions, func(a dataAction) bool { return a.name == name })
+		if i < 0 {
+			return errors.New("must be list, show, export, verify, copy, restore or adopt") // the value may be a URL
+		}
+		chosen = dataActions[i]
+		return nil
+	})
+	operands := []*operand{c.option("KEY|FROM", nil), c.option("PATH|TO", nil)}
+	d.store = c.text(flagRow{name: "store", value: "STORE", usage: "the store (default $" + storeVariable + ")"}, nil)
+	d.from = c.text(flagRow{name: "from", value: "STORE", usage: "restore: the store to read; it can equal --store"}, nil)
+	c.add(flagRow{name: "up-to", value: "N", usage: "restore: omit the records after this one"}, func(text string) (err error) {
+		if d.upTo, err = strconv.ParseUint(strings.TrimSpace(text), 10, 64); err != nil || d.upTo == 0 {
+			return invalid("up_to", strconv.Quote(text), "a record's sequence number, from 1")
+		}
+		return nil
+	})
+	d.fleet = c.text(flagRow{name: "fleet", value: "NAME", usage: "restore, adopt: the fleet (default: the one that the store names)"}, tenure.ValidateKey)
+	d.empty = c.toggle("empty", "adopt: accept a store without keys")
+	d.where = c.place()
+	c.afterwards(func() error { return d.check(chosen, operands) })
+	return func(ctx context.Context) error {
+		ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
+		defer stop()
+		defer func() {
+			for _, l := range d.opened {
+				_ = l.Close() // every write has been confirmed or reported
+			}
+		}()
+		return chosen.run(d, ctx)
+	}
+}
+
+// check matches the operands and the flags to the action.
+func (d *dataCall) check(a dataAction, operands []*operand) error {
+	for i, o := range operands {
+		switch {
+		case o.given && i >= len(a.operands):
+			return d.usage("too many arguments: want 'tenure data %s'", strings.Join(append([]string{a.name}, a.operands...), " "))
+		case o.given:
+			d.args = append(d.args, o.value)
+		case i < len(a.operands) && a.operands[i][0] != '[':
+			return d.usage("%s is missing", a.operands[i])
+		}
+	}
+	for _, name := range []string{"store", "from", "up-to", "fleet", "empty"} {
+		if d.given(name) && !slices.Contains(a.flags, name) {
+			return d.usage("--%s does not apply to %s", name, a.name)
+		}
+	}
+	if !d.given("store") {
+		*d.store = d.lookup(storeVariable)
+	}
+	switch {
+	case *d.store == "" && slices.Contains(a.flags, "store"):
+		return d.usage("--store STORE is missing")
+	case *d.from == "" && slices.Contains(a.flags, "from"):
+		return d.usage("--from STORE is missing")
+	case len(d.args) > 0 && strings.Contains(a.operands[0], "KEY"):
+		return d.refuse("KEY", tenure.ValidateKey(d.args[0]))
+	}
+	return nil
+}
+
+// open opens a store that may be empty.
+func (d *dataCall) open(ctx context.Context, location string) (*durable.Store, *durable.Location, error) {
+	l, err := linked.Schemes.Open(ctx, location)
+	if err != nil {
+		return nil, nil, err
+	}
+	d.opened = append(d.opened, l)
+	return durable.New(l.Backend), l, nil
+}
+
+// openUsed refuses an empty store, which is usually a wrong path or a missing volume.
+func (d *dataCall) openUsed(ctx context.Context, location string) (*durable.Store, durable.Identity, error) {
+	store, l, err := d.open(ctx, location)
+	if err != nil {
+		return nil, durable.Identity{}, err
+	}
+	id, err := store.Identity(ctx)
+	if err == nil && id.ID == "" && !hasKeys(ctx, store) {
+		err = errors.New("the store is empty or does not exist; check its location and volume")
+	}
+	if err != nil {
+		return nil, id, fmt.Errorf("%s: %w", l, err)
+	}
+	if id.Unfinished {
+		d.out.note("%s is an unfinished copy: keys can be missing or outdated", l)
+	}
+	return store, id, nil
+}
+
+// hasKeys also reports true after an error, which the next call then returns.
+func hasKeys(ctx context.Context, store *durable.Store) bool {
+	for range store.Keys(ctx) {
+		return true
+	}
+	return false
+}
+
+// A keyResult is a key as JSON.
+type keyResult struct {
+	durable.KeyInfo
+	Error string `json:"error,omitempty"`
+}
+
+func resultOf(info durable.KeyInfo) keyResult {
+	if info.Err != nil {
+		return keyResult{info, info.Err.Error()}
+	}
+	return keyResult{KeyInfo: info}
+}
+
+func keyCell(info durable.KeyInfo) string {
+	if info.Key == "" {
+		return "(ID " + info.ID + ")"
+	}
+	return nameCell(info.Key)
+}
+
+func keyTable(infos ...durable.KeyInfo) table {
+	t := table{heading: []string{"KEY", "BYTES", "RECORDS", "SINCE SNAPSHOT", "EPOCH"}}
+	for _, i := range infos {
+		t.rows = append(t.rows, []string{keyCell(i), fmt.Sprint(i.Bytes), fmt.Sprint(i.Seq), fmt.Sprint(i.Backlog), fmt.Sprint(i.Epoch)})
+	}
+	return t
+}
+
+// A tally sums up an operation on a whole store.
+type tally struct {
+	Keys    int   `json:"keys"`
+	Unnamed int   `json:"unnamed"`
+	Failed  int   `json:"failed"`
+	Bytes   int64 `json:"bytes"`
+}
+
+// count adds a key, and prints it if it has failed.
+func (d *dataCall) count(t *tally, info durable.KeyInfo) {
+	t.Keys++
+	t.Bytes += info.Bytes
+	switch {
+	case info.Err == nil && info.Key == "":
+		t.Unnamed++
+	case info.Err != nil && d.out.json():
+		t.Failed++
+		_ = d.out.object(resultOf(info)) // the exit code reports the failure too
+	case info.Err != nil:
+		t.Failed++
+		d.out.note("%s: %v", keyCell(info), info.Err)
+	}
+}
+
+// finish returns the error of an operation on a whole store.
+func (d *dataCall) finish(t tally, err error) error {
+	if t.Unnamed > 0 {
+		d.out.note("%d of the keys have no stored name, because they were last opened by 0.2.0; show, export and restore find them by name", t.Unnamed)
+	}
+	if err != nil && t.Failed > 0 {
+		return errors.New(err.Error()) // one key's cause does not decide the exit code
+	}
+	return err
+}
+
+func (d *dataCall) list(ctx context.Context) error {
+	store, _, err := d.openUsed(ctx, *d.store)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var (
+		t        tally
+		aligned  columns
+		page     []durable.KeyInfo
+		printErr error
+	)
+	flush := func() error {
+		defer func() { page = nil }()
+		slices.SortFunc(page, func(a, b durable.KeyInfo) int { return cmp.Compare(a.Key, b.Key) })
+		return d.out.text(aligned.format(keyTable(page...)))
+	}
+	err = store.List(ctx, func(info durable.KeyInfo) {
+		if d.count(&t, info); info.Err != nil || printErr != nil {
+			return
+		}
+		if d.out.json() {
+			printErr = d.out.object(resultOf(info))
+		} else if page = append(page, info); len(page) == tenure.MaxListing {
+			printErr = flush()
+		}
+		if printErr != nil {
+			cancel()
+		}
+	})
+	if printErr == nil && !d.out.json() {
+		printErr = flush()
+	}
+	return cmp.Or(printErr, d.finish(t, err))
+}
+
+func (d *dataCall) show(ctx context.Context) error {
+	store, id, err := d.openUsed(ctx, *d.store)
+	if err != nil {
+		return err
+	}
+	if len(d.args) == 0 {
+		state := "live"
+		if id.Unfinished {
+			state = "unfinished copy"
+		} else if id.Copy {
+			state = "copy"
+		}
+		return show(d.out, table{[]string{"IDENTITY", "FLEET", "STATE", "SOURCE"}, [][]string{{id.ID, id.Fleet, state, id.Source}}}, id)
+	}
+	info, err := store.Stat(ctx, d.args[0])
+	if err != nil {
+		return err
+	}
+	return show(d.out, keyTable(info), resultOf(info))
+}
+
+// visit runs an operation on a whole store, with progress, and prints its tally.
+func (d *dataCall) visit(did string, run func(report func(durable.KeyInfo)) error) error {
+	var t tally
+	p, stop := d.startProgress(did)
+	defer stop()
+	err := run(func(info durable.KeyInfo) {
+		p.bytes.Add(info.Bytes)
+		d.count(&t, info)
+	})
+	if stop(); err != nil && t.Keys == 0 {
+		return err
+	}
+	return cmp.Or(d.did(t, "%s %d keys, %d bytes; %d failed", did, t.Keys-t.Failed, t.Bytes, t.Failed), d.finish(t, err))
+}
+
+func (d *dataCall) verify(ctx context.Context) error {
+	store, _, err := d.openUsed(ctx, *d.store)
+	if err != nil {
+		return err
+	}
+	return d.visit("verified", func(report func(durable.KeyInfo)) error { return store.Verify(ctx, report) })
+}
+
+func (d *dataCall) copy(ctx context.Context) error {
+	from, _, err := d.openUsed(ctx, d.args[0])
+	if err != nil {
+		return err
+	}
+	to, _, err := d.open(ctx, d.args[1])
+	if err != nil {
+		return err
+	}
+	return d.visit("copied", func(report func(durable.KeyInfo)) error { return from.CopyTo(ctx, to, report) })
+}

@@ -1,0 +1,98 @@
+package cli
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"unicode/utf8"
+
+	"example.com/tenure/durable"
+	"example.com/tenure/internal/osfile"
+)
+
+// An exportedRecord is a line of records.jsonl.
+type exportedRecord struct {
+	Seq    uint64  `json:"seq"`
+	Text   *string `json:"text,omitempty"`   // if the record is UTF-8
+	Base64 []byte  `json:"base64,omitempty"` // otherwise
+}
+
+// An exported describes the result of an export.
+type exported struct {
+	Key    string `json:"key"`
+	Path   string `json:"path"`
+	Format string `json:"format"`
+}
+
+func (d *dataCall) export(ctx context.Context) error {
+	result := exported{Key: d.args[0], Path: filepath.Clean(d.args[1]), Format: "records"}
+	if _, err := os.Lstat(result.Path); !errors.Is(err, fs.ErrNotExist) {
+		return cmp.Or(err, fmt.Errorf("%s exists; choose a new path", result.Path))
+	}
+	store, _, err := d.openUsed(ctx, *d.store)
+	if err != nil {
+		return err
+	}
+	p, stop := d.startProgress("exported")
+	defer stop()
+	if err := exportRecords(ctx, store, result.Key, result.Path, p); err != nil {
+		return err
+	}
+	stop()
+	return d.did(result, "exported %s to %s (%s)", nameCell(result.Key), result.Path, result.Format)
+}
+
+// exportRecords creates a directory with records.jsonl and, if the key has one, its
+// snapshot. The directory appears only when it is complete.
+func exportRecords(ctx context.Context, store *durable.Store, key, path string, p *progress) error {
+	temp, err := os.MkdirTemp(filepath.Dir(path), ".export-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(temp)
+	err = createSynced(filepath.Join(temp, "records.jsonl"), func(w io.Writer) error {
+		lines := json.NewEncoder(io.MultiWriter(w, p))
+		lines.SetEscapeHTML(false)
+		_, err := store.Export(ctx, key, durable.Options{
+			Restore: func(snapshot io.Reader) error {
+				return createSynced(filepath.Join(temp, "snapshot"), func(w io.Writer) error {
+					_, err := io.Copy(io.MultiWriter(w, p), snapshot)
+					return err
+				})
+			},
+			Apply: func(seq uint64, record []byte) error {
+				if text := string(record); utf8.Valid(record) {
+					return lines.Encode(exportedRecord{Seq: seq, Text: &text})
+				}
+				return lines.Encode(exportedRecord{Seq: seq, Base64: record})
+			},
+		})
+		return err
+	})
+	if err == nil {
+		err = osfile.SyncDir(temp)
+	}
+	if err == nil {
+		err = os.Rename(temp, path)
+	}
+	if err != nil {
+		return err
+	}
+	return osfile.SyncDir(filepath.Dir(path))
+}
+
+func createSynced(path string, write func(io.Writer) error) error {
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return err
+	}
+	w := bufio.NewWriter(f)
+	return cmp.Or(write(w), w.Flush(), f.Sync(), f.Close())
+}

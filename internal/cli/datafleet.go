@@ -1,0 +1,202 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"example.com/tenure"
+	"example.com/tenure/client"
+	"example.com/tenure/durable"
+	"example.com/tenure/holder"
+	"example.com/tenure/internal/fleet/keys"
+)
+
+// storeTimeout is added to --timeout for a step that also calls the store.
+const storeTimeout = time.Minute
+
+func (d *dataCall) adopt(ctx context.Context) error {
+	store, l, err := d.open(ctx, *d.store)
+	if err != nil {
+		return err
+	}
+	id, err := store.Identity(ctx)
+	if err != nil && !errors.Is(err, durable.ErrDamaged) { // Adopt replaces a damaged identity
+		return err
+	}
+	fleet := cmp.Or(*d.fleet, id.Fleet)
+	switch {
+	case !*d.empty && !hasKeys(ctx, store):
+		return fmt.Errorf("%s has no keys; check its location and volume, or add --empty to start the fleet without data", l)
+	case fleet == "":
+		return d.usage("--fleet NAME is missing: the store names no fleet")
+	}
+	conn, _, err := d.reach(ctx, keys.Fleet(fleet).DemandMark())
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	ctx, cancel := context.WithTimeout(ctx, *d.where.timeout+storeTimeout)
+	defer cancel()
+	if err := store.Adopt(ctx, conn, fleet); err != nil {
+		return err
+	}
+	if id, err = store.Identity(ctx); err != nil {
+		return err
+	}
+	return d.did(id, "fleet %s now uses %s, with identity %s", nameCell(fleet), l, id.ID)
+}
+
+// reach connects to the cluster, and reports within --timeout whether a key has a record.
+func (d *dataCall) reach(ctx context.Context, key string) (*client.Client, bool, error) {
+	conn, err := d.where.dial()
+	if err != nil {
+		return nil, false, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, *d.where.timeout)
+	defer cancel()
+	page, err := conn.List(ctx, tenure.Listing{Prefix: key, Limit: 1})
+	if err != nil {
+		return nil, false, errors.Join(err, conn.Close())
+	}
+	return conn, len(page.Views) > 0 && page.Views[0].Record.Key == key, nil
+}
+
+func (d *dataCall) restore(ctx context.Context) error {
+	key := d.args[0]
+	store, id, err := d.openUsed(ctx, *d.store)
+	if err != nil {
+		return err
+	}
+	from, _, err := d.openUsed(ctx, *d.from)
+	if err != nil {
+		return err
+	}
+	// Every check comes before the owner loses the tenant.
+	source, err := from.Stat(ctx, key)
+	if err != nil && !(d.upTo != 0 && errors.Is(err, durable.ErrDamaged)) {
+		return fmt.Errorf("--from: %w", err)
+	}
+	if base := source.Seq - source.Backlog; err == nil && d.upTo != 0 && (d.upTo < base || d.upTo > source.Seq) {
+		return d.refuse("--up-to", invalid("up_to", fmt.Sprint(d.upTo), fmt.Sprintf("from %d to %d, the records that --from can restore", max(base, 1), source.Seq)))
+	}
+	fleet := keys.Fleet(cmp.Or(*d.fleet, id.Fleet))
+	if fleet == "" {
+		return d.usage("--fleet NAME is missing: the store names no fleet")
+	}
+	if source.Lease != "" && source.Lease != fleet.Tenant(key) {
+		return fmt.Errorf("--from: the key belongs to leases on %q, not on %q", source.Lease, fleet.Tenant(key))
+	}
+	conn, onDemand, err := d.reach(ctx, fleet.DemandMark())
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	if err := d.checkFleet(ctx, conn, store, id, fleet); err != nil {
+		return err
+	}
+	t := takeover{conn: conn, key: fleet.Tenant(key), timeout: *d.where.timeout, option: holder.Presence}
+	if onDemand {
+		t.option |= holder.Unrecorded
+	}
+	var info durable.KeyInfo
+	_, stop := d.startProgress("restoring")
+	defer stop()
+	err = t.run(ctx, func(lease *holder.Lease) (err error) {
+		info, err = store.Restore(ctx, key, lease, from, d.upTo)
+		return err
+	})
+	if stop(); err != nil {
+		return err
+	}
+	return d.did(resultOf(info), "restored %s up to record %d, with epoch %d", nameCell(key), info.Seq, info.Epoch)
+}
+
+// checkFleet refuses another cluster, whose epochs would lock the fleet out of the key.
+func (d *dataCall) checkFleet(ctx context.Context, conn *client.Client, store *durable.Store, id durable.Identity, fleet keys.Fleet) error {
+	ctx, cancel := context.WithTimeout(ctx, *d.where.timeout+storeTimeout)
+	defer cancel()
+	page, err := conn.List(ctx, tenure.Listing{Prefix: string(fleet) + "/", Limit: 1})
+	switch {
+	case err != nil:
+		return err
+	case len(page.Views) == 0:
+		return fmt.Errorf("no such fleet %q in this cluster; check --addr and --fleet", fleet)
+	case id.Fleet == "" && !id.Copy: // the fleet does not call Bind, and this is no reason to start
+		return nil
+	}
+	return store.Bind(ctx, conn, string(fleet))
+}
+
+// A takeover holds a tenant's lease in place of its replica. Only a member of the fleet
+// can ask an owner to close, so it releases the owner's tenure to itself.
+type takeover struct {
+	conn    *client.Client
+	key     string
+	timeout time.Duration
+	option  holder.Option
+}
+
+// run calls f with the lease, and keeps it until the former owner's gate has closed.
+func (t takeover) run(ctx context.Context, f func(*holder.Lease) error) error {
+	for {
+		if err := t.attempt(ctx, f); !errors.Is(err, errOwnerChanged) {
+			return err
+		}
+	}
+}
+
+var errOwnerChanged = errors.New("the tenant's owner has changed")
+
+func (t takeover) attempt(ctx context.Context, f func(*holder.Lease) error) error {
+	acquiring, cancel := context.WithTimeout(ctx, t.timeout)
+	defer cancel()
+	owner, err := t.conn.Get(acquiring, t.key)
+	if err != nil {
+		return err
+	}
+	// With at least the owner's TTL, the lease outlasts its gate even if this process dies.
+	h, err := holder.New(holder.Config{Store: t.conn, Replica: "tenure-data-restore", TTL: cmp.Or(owner.TTL, 3*time.Second)})
+	if err != nil {
+		return err
+	}
+	var fenced time.Time
+	defer func() {
+		time.Sleep(time.Until(fenced)) // also after an interrupt
+		closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), t.timeout)
+		defer cancel()
+		_ = h.Close(closing) // otherwise the lease expires
+	}()
+	var lease *holder.Lease
+	if !owner.Record.Held || owner.Expired {
+		if lease, err = h.Acquire(acquiring, t.key, t.option); errors.Is(err, tenure.ErrHeld) {
+			return waitBriefly(ctx)
+		}
+	} else {
+		successor := h.Successor()
+		ending := tenure.Ending{Key: t.key, Epoch: owner.Record.Epoch, Successor: successor}
+		err = t.conn.Release(acquiring, tenure.ReleaseRequest{Owner: owner.Record.Owner, Endings: []tenure.Ending{ending}})[0].Err
+		if errors.Is(err, tenure.ErrLost) {
+			return waitBriefly(ctx)
+		}
+		if err == nil {
+			fenced = time.Now().Add(owner.TTL)
+			lease, err = h.Collect(acquiring, t.key, successor.RequestID, t.option)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return f(lease)
+}
+
+func waitBriefly(ctx context.Context) error {
+	select {
+	case <-time.After(tenure.MinTTL):
+		return errOwnerChanged
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
