@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"sync"
 	"sync/atomic"
 	"time"
 )
@@ -79,8 +78,8 @@ func (l *Log) startClosingCheckpoint() bool {
 // startCheckpointLocked takes over the checkpoint slot. The checkpoint needs no lease:
 // its swap either precedes a successor's seal or fails.
 func (l *Log) startCheckpointLocked(closing bool) {
-	source := new(snapshotSource)
-	source.mu.Lock() // until it has a reader
+	source := &snapshotSource{busy: make(chan struct{}, 1)}
+	source.lock() // until it has a reader
 	l.source = source
 	go func() {
 		defer func() { <-l.checkpointSlot }()
@@ -108,7 +107,7 @@ func (l *Log) checkpointFrom(source *snapshotSource) (err error) {
 }
 
 func (l *Log) captureState(source *snapshotSource) (uint64, error) {
-	defer source.mu.Unlock()
+	defer source.unlock()
 	l.stateMu.Lock()
 	defer l.stateMu.Unlock()
 	if err := l.failed(); err != nil {
@@ -128,14 +127,17 @@ func (l *Log) captureState(source *snapshotSource) (uint64, error) {
 // A snapshotSource is the reader from Options.Snapshot. The caller may free the state
 // after Log.Close, so bytes that are read later must not reach a published snapshot.
 type snapshotSource struct {
-	mu        sync.Mutex
+	busy      chan struct{} // guards state; a mutex would stop the clock of testing/synctest
 	state     io.Reader
 	abandoned atomic.Bool
 }
 
+func (s *snapshotSource) lock()   { s.busy <- struct{}{} }
+func (s *snapshotSource) unlock() { <-s.busy }
+
 func (s *snapshotSource) Read(p []byte) (n int, err error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.lock()
+	defer s.unlock()
 	if !s.abandoned.Load() {
 		n, err = s.state.Read(p)
 	}
@@ -146,8 +148,8 @@ func (s *snapshotSource) Read(p []byte) (n int, err error) {
 }
 
 func (s *snapshotSource) close() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.lock()
+	defer s.unlock()
 	s.replace(nil)
 }
 
@@ -164,8 +166,8 @@ func (s *snapshotSource) detach() {
 	copied := make(chan struct{})
 	go func() {
 		defer close(copied)
-		s.mu.Lock()
-		defer s.mu.Unlock()
+		s.lock()
+		defer s.unlock()
 		if s.state != nil && s.copyRest() != nil {
 			s.abandoned.Store(true)
 		}

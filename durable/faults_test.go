@@ -40,7 +40,7 @@ func TestPowerLossAtEveryStep(t *testing.T) {
 						var calls atomic.Int32
 						_ = history.Run(disk.Mount(func() error {
 							if calls.Add(1) >= step {
-								return errDisk
+								return errFinal
 							}
 							return nil
 						}), 2, scripts[1])
@@ -106,7 +106,10 @@ func runSchedule(t *testing.T, seed uint64) {
 		if random(40) == 0 {
 			time.Sleep(random(150 * time.Millisecond))
 		}
-		if time.Now().After(powerLoss) || random(200) == 0 {
+		switch n := random(400); {
+		case time.Now().After(powerLoss), n < 2:
+			return errFinal
+		case n < 4:
 			return errDisk
 		}
 		return nil

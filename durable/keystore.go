@@ -40,10 +40,13 @@ func (k keyStore) readHead(ctx context.Context) (head, string, error) {
 // are durable either, so they are swapped again.
 func (k keyStore) swapHead(ctx context.Context, old string, h head) (string, error) {
 	sent := make(map[string]bool)
-	for attempt, start := 0, time.Now(); ; attempt++ {
+	var start time.Time // of the retries
+	for attempt := 0; ; attempt++ {
 		data := encodeHead(k.id, h)
 		sent[string(data)] = true
-		version, swapErr := k.backend.Swap(ctx, k.id, old, data)
+		limited, cancel := context.WithTimeout(ctx, firstTimeout(attempt == 0))
+		version, swapErr := k.backend.Swap(limited, k.id, old, data)
+		cancel()
 		if swapErr == nil {
 			return version, nil
 		}
@@ -52,6 +55,9 @@ func (k keyStore) swapHead(ctx context.Context, old string, h head) (string, err
 				return "", errSuperseded
 			}
 			old = version
+		}
+		if attempt == 0 {
+			start = time.Now()
 		}
 		if err := backOff(ctx, attempt, start, swapErr); err != nil {
 			return "", fmt.Errorf("write the head: %w", err)

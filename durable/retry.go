@@ -118,7 +118,7 @@ func (b *retryingBackend) Head(ctx context.Context, id string) (data []byte, ver
 }
 
 func (b *retryingBackend) Swap(ctx context.Context, id, old string, data []byte) (version string, err error) {
-	err = b.attempt(ctx, opSwap, retryWindow-shortTimeout, func(ctx context.Context) (err error) {
+	err = b.attempt(ctx, opSwap, longTimeout, func(ctx context.Context) (err error) {
 		version, err = b.inner.Swap(ctx, id, old, data)
 		return err
 	})

@@ -81,7 +81,7 @@ func (r race) run(t *testing.T, b durable.Backend, f fault, step int32) bool {
 		}
 		return call()
 	}}, 2, r.victim)
-	if err != nil && (f == duplicate || r.rival == "s" || f == pause && !errors.Is(err, durable.ErrSealed)) {
+	if err != nil && (f == duplicate || f == lostResponse || r.rival == "s" || f == pause && !errors.Is(err, durable.ErrSealed)) {
 		t.Errorf("the victim failed: %v", err)
 	}
 	if f != pause {
