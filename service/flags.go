@@ -52,10 +52,15 @@ func (o *Options) AddFlags(flags *flag.FlagSet) {
 	own.BoolVar(&o.Verbose, "verbose", o.Verbose, "log at debug level")
 	own.BoolVar(&o.LogJSON, "log-json", o.LogJSON, "log in JSON")
 
-	o.variables = &variables{flags: flags, invalid: make(map[string]error)}
 	own.VisitAll(func(f *flag.Flag) {
 		flags.Var(f.Value, f.Name, f.Usage) // first, so that the help shows no variable's value
-		o.variables.read(f)
+		name := settings.Variable("TENURE_", f.Name)
+		o.variables = append(o.variables, name)
+		if value := strings.TrimSpace(os.Getenv(name)); value != "" {
+			if err := f.Value.Set(value); err != nil {
+				o.variableErr = fmt.Errorf("invalid value %.100q for %s: %w; see --%s in --help", input.Redact(value), name, err, f.Name)
+			}
+		}
 	})
 	peers.given, cluster.given = false, false // a flag replaces the variable's list
 }
@@ -95,30 +100,4 @@ func (l *list[T]) Set(text string) error {
 		*l.items = append(*l.items, item)
 	}
 	return nil
-}
-
-// variables records what the environment contributed to the options.
-type variables struct {
-	flags   *flag.FlagSet
-	known   []string
-	invalid map[string]error // by flag
-}
-
-func (v *variables) read(f *flag.Flag) {
-	name := settings.Variable("TENURE_", f.Name)
-	v.known = append(v.known, name)
-	if value := strings.TrimSpace(os.Getenv(name)); value != "" {
-		if err := f.Value.Set(value); err != nil {
-			v.invalid[f.Name] = fmt.Errorf("invalid value %.100q for %s: %w; see --%s in --help", input.Redact(value), name, err, f.Name)
-		}
-	}
-}
-
-// err returns the error of an invalid variable that no flag has replaced.
-func (v *variables) err() (err error) {
-	if v != nil {
-		v.flags.Visit(func(f *flag.Flag) { delete(v.invalid, f.Name) })
-		v.flags.VisitAll(func(f *flag.Flag) { err = cmp.Or(err, v.invalid[f.Name]) })
-	}
-	return err
 }

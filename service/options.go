@@ -96,7 +96,8 @@ type Options struct {
 	// ConfigureServer, if set, can change the service's server before it starts.
 	ConfigureServer func(*http.Server)
 
-	variables *variables // nil without flags
+	variables   []string // the names that AddFlags has read
+	variableErr error
 }
 
 // resolve validates o and returns it with the defaults filled in. It creates nothing.
@@ -105,8 +106,7 @@ func (o Options) resolve(name string) (Options, error) {
 	o.Data = cmp.Or(o.Data, name+"-data")
 	o.ShutdownTimeout = cmp.Or(o.ShutdownTimeout, defaultShutdownTimeout)
 	for _, step := range []func() error{
-		o.variables.err,
-		func() error { return checkNames(name, o.ID) },
+		func() error { return cmp.Or(o.variableErr, checkName(name), checkID("--id", o.ID)) },
 		o.checkDurations,
 		func() error { return o.resolveTLS(name) },
 		o.resolveCluster,
@@ -125,11 +125,11 @@ func invalid(flag, value, bound string) error {
 	return &tenure.InvalidError{Field: flag, Value: fmt.Sprintf("%.100q", input.Redact(value)), Bound: bound}
 }
 
-func checkNames(name, id string) error {
+func checkName(name string) error {
 	if len(name) > 64 || strings.ContainsAny(name, "/?") || tenure.ValidateKey(name) != nil {
 		return invalid("service name", name, "1 to 64 bytes of UTF-8 without control characters, slashes and question marks")
 	}
-	return checkID("--id", id)
+	return nil
 }
 
 // checkID applies the rule for node IDs, so that any replica can become a voter.
@@ -198,9 +198,7 @@ func (o *Options) resolveCluster() (err error) {
 		if addr, err = o.dialAddr("--cluster", addr); err != nil {
 			return err
 		}
-		if !slices.Contains(o.Cluster, addr) {
-			o.Cluster = append(o.Cluster, addr)
-		}
+		o.Cluster = append(o.Cluster, addr)
 	}
 	for _, p := range listed {
 		p.Addr, err = o.dialAddr("--peers", p.Addr)

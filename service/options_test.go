@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
+
 	"example.com/tenure/auth"
 	"example.com/tenure/node"
 )
@@ -89,11 +91,22 @@ func TestVariables(t *testing.T) {
 	if _, err := resolved(); err == nil || !strings.Contains(err.Error(), `"soon" for TENURE_SHUTDOWN_DELAY`) {
 		t.Errorf("an invalid variable: %v", err)
 	}
+	t.Setenv("TENURE_SHUTDOWN_DELAY", "2s")
 	if o, err := resolved("--shutdown-delay=1s"); err != nil || o.ID != "r2" || len(o.Peers) != 2 || o.ShutdownDelay != time.Second {
 		t.Errorf("got %+v, %v", o, err)
 	}
 	if o, err := resolved("--shutdown-delay=1s", "--peers=r3=127.0.0.1:3"); err != nil || len(o.Peers) != 1 {
 		t.Errorf("the flag did not replace the variable: %v, %v", o.Peers, err)
+	}
+	t.Setenv("TENURE_BOOTSTRAPP", "manual")
+	var log logBuffer
+	r := new(Replica)
+	r.options, _ = resolved()
+	r.options.Logger = hclog.New(&hclog.LoggerOptions{Output: &log})
+	r.openLogs()
+	r.logOptions()
+	if r.log.Flush(time.Minute); !strings.Contains(log.String(), "TENURE_BOOTSTRAPP") {
+		t.Errorf("a misspelled variable: logged %q", &log)
 	}
 	var help strings.Builder
 	flags := flag.NewFlagSet("test", flag.ContinueOnError)

@@ -196,10 +196,8 @@ func (r *Replica) open(ctx context.Context) (err error) {
 // logOptions logs what is valid in the options, but may be a mistake.
 func (r *Replica) logOptions() {
 	o := &r.options
-	if o.variables != nil {
-		for _, miss := range settings.NearMisses(os.Environ(), o.variables.known) {
-			r.log.Warn("ignoring an unknown environment variable", "name", miss.Name, "similar", miss.Meant)
-		}
+	for _, miss := range settings.NearMisses(os.Environ(), o.variables) {
+		r.log.Warn("ignoring an unknown environment variable", "name", miss.Name, "similar", miss.Meant)
 	}
 	voters := len(o.Peers)
 	if voters > 0 && o.nodeAddr() == "" {

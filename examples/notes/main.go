@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"flag"
 	"fmt"
@@ -36,5 +37,6 @@ func run(ctx context.Context, args []string, network node.Network) error {
 	if *idle != 0 && *idle < time.Millisecond {
 		return fmt.Errorf("invalid --idle %v: must be at least 1ms", *idle)
 	}
+	options.Data = cmp.Or(options.Data, ".") // as in 0.2.0
 	return serve(ctx, options, *idle)
 }
