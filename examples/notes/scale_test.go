@@ -21,8 +21,8 @@ import (
 	"time"
 
 	"example.com/tenure/client"
+	"example.com/tenure/examples/ledger/demo"
 	"example.com/tenure/fleet"
-	"example.com/tenure/internal/freeport"
 )
 
 const (
@@ -49,11 +49,13 @@ type deployment struct {
 
 func newDeployment(t *testing.T, replicas int) *deployment {
 	d := &deployment{T: t, dir: t.TempDir(), delay: "100ms", running: map[int]*exec.Cmd{}, acked: map[string][]string{}}
-	for range replicas {
-		d.http, d.admin = append(d.http, freeport.For(t)), append(d.admin, freeport.For(t))
+	free, err := demo.FreePeers(replicas + voters)
+	must(t, err)
+	for _, p := range free[:replicas] {
+		d.http, d.admin = append(d.http, p.HTTP), append(d.admin, p.Node)
 	}
-	for range voters {
-		d.nodes = append(d.nodes, freeport.For(t))
+	for _, p := range free[replicas:] {
+		d.nodes = append(d.nodes, p.Node)
 	}
 	t.Cleanup(func() {
 		for _, cmd := range d.running {
