@@ -6,7 +6,7 @@ import "context"
 const (
 	firstWindow = 8
 	maxWindow   = 32
-	windowBytes = 12 << 20
+	windowBytes = 8 << 20
 )
 
 // A fetcher reads consecutive objects through a sliding window, so that one slow read
