@@ -36,7 +36,7 @@ func (o *Options) AddFlags(flags *flag.FlagSet) {
 	own.StringVar(&o.NodeListen, "node-listen", o.NodeListen, "`HOST:PORT` on which a voter's node listens (default from --peers)")
 	cluster := &list[string]{items: &o.Cluster, parse: func(addr string) (string, error) { return addr, nil }}
 	own.Var(cluster, "cluster", "standalone nodes as `HOST:PORT,...`, instead of --peers")
-	own.StringVar(&o.Bootstrap, "bootstrap", o.Bootstrap, "`auto` creates a cluster when all voters are empty, manual waits for 'tenure init'"+ifEmpty(o.Bootstrap, " (default manual beyond loopback)"))
+	own.StringVar(&o.Bootstrap, "bootstrap", o.Bootstrap, "`auto|manual`: whether empty voters create a cluster or wait for 'tenure init'"+ifEmpty(o.Bootstrap, " (default manual beyond loopback)"))
 	own.DurationVar(&o.TTL, "ttl", o.TTL, "lease TTL")
 	own.StringVar(&o.Data, "data", o.Data, "data `directory`; a voter's node uses DATA/node-ID"+ifEmpty(o.Data, " (default SERVICE-data)"))
 	own.StringVar(&o.Store, "store", o.Store, "`directory or URL` of the tenants' data, shared by all replicas"+ifEmpty(o.Store, " (default DATA/store)"))
