@@ -254,10 +254,11 @@ func TestLargeKey(t *testing.T) {
 	if got, err := export(t, store, "k"); err != nil || got != state+" b" {
 		t.Errorf("exported %d bytes, error %v", len(got), err)
 	}
+	must(t, write(t, store, "k", scenario.Lease(t, 3), "c").Extend(ctx, 2, strings.NewReader(" b")))
 	want, err := store.Stat(ctx, "k")
 	must(t, err)
 	must(t, store.List(ctx, func(got durable.KeyInfo) {
-		if got != want || got.Seq != 2 || got.Backlog != 1 || got.Epoch != 2 || got.Bytes != 21<<20+13 {
+		if got != want || got.Seq != 3 || got.Backlog != 1 || got.Epoch != 3 || got.Bytes != 21<<20+2+13 {
 			t.Errorf("listed %+v, want %+v", got, want)
 		}
 	}))

@@ -19,16 +19,10 @@ func (s *Store) Stat(ctx context.Context, key string) (KeyInfo, error) {
 // A key that fails is reported with its error. List continues, and counts it in its result.
 func (s *Store) List(ctx context.Context, report func(KeyInfo)) error {
 	return s.readAll(ctx, "list", report, func(ctx context.Context, r *reading) KeyInfo {
-		full := make(map[object]bool)
-		r.skip = func(o object) bool {
-			if o.snapshot && !full[o] {
-				r.noteFullParts(full)
-			}
-			return full[o]
-		}
+		r.skip = func(o object) bool { return o.snapshot && r.head.snapshot.isFull(o.part) }
 		info := r.run(ctx)
 		for n := range r.head.snapshot.parts {
-			if full[r.head.snapshot.part(n)] {
+			if r.head.snapshot.isFull(n) {
 				info.Bytes += partBytes
 			}
 		}
@@ -36,13 +30,10 @@ func (s *Store) List(ctx context.Context, report func(KeyInfo)) error {
 	})
 }
 
-// noteFullParts adds the snapshot's parts that another part of the same upload follows.
-func (r *reading) noteFullParts(full map[object]bool) {
-	for n := uint64(1); n < r.head.snapshot.parts; n++ {
-		if s := r.head.snapshot; s.part(n).part > 0 {
-			full[s.part(n-1)] = true
-		}
-	}
+// isFull reports whether another part of the same upload follows part n.
+func (s snapshot) isFull(n uint64) bool {
+	this, next := s.part(n), s.part(n+1)
+	return n+1 < s.parts && this.epoch == next.epoch && this.number == next.number
 }
 
 // Verify is [Store.List], but reads every object, and checks every checksum and reference.

@@ -14,6 +14,7 @@ import (
 	"unicode/utf8"
 
 	"example.com/tenure/durable"
+	"example.com/tenure/durable/sqlitedb"
 	"example.com/tenure/internal/osfile"
 )
 
@@ -32,7 +33,7 @@ type exported struct {
 }
 
 func (d *dataCall) export(ctx context.Context) error {
-	result := exported{Key: d.args[0], Path: filepath.Clean(d.args[1]), Format: "records"}
+	result := exported{Key: d.args[0], Path: filepath.Clean(d.args[1]), Format: "sqlite"}
 	if _, err := os.Lstat(result.Path); !errors.Is(err, fs.ErrNotExist) {
 		return cmp.Or(err, fmt.Errorf("%s exists; choose a new path", result.Path))
 	}
@@ -42,10 +43,12 @@ func (d *dataCall) export(ctx context.Context) error {
 	}
 	p, stop := d.startProgress("exported")
 	defer stop()
-	if err := exportRecords(ctx, store, result.Key, result.Path, p); err != nil {
+	if err = sqlitedb.Export(ctx, store, result.Key, result.Path); errors.Is(err, sqlitedb.ErrNotDatabase) {
+		result.Format, err = "records", exportRecords(ctx, store, result.Key, result.Path, p)
+	}
+	if stop(); err != nil {
 		return err
 	}
-	stop()
 	return d.did(result, "exported %s to %s (%s)", nameCell(result.Key), result.Path, result.Format)
 }
 
