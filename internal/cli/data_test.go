@@ -8,11 +8,13 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"runtime"
 	"slices"
 	"testing"
 	"time"
 
 	"example.com/tenure/durable"
+	"example.com/tenure/durable/sqlitedb"
 	"example.com/tenure/fleet"
 	"example.com/tenure/holder"
 	"example.com/tenure/internal/freeport"
@@ -112,4 +114,19 @@ func TestDataOfAFleetWithAList(t *testing.T) {
 		t.Errorf("ann has %q", got)
 	}
 	data(0, `verified 2 keys`, "verify")
+
+	if runtime.GOOS == "linux" { // sqlitedb opens databases only there
+		const sample = "../../durable/sqlitedb/testdata/sample.db"
+		databases, err := sqlitedb.New(store, sqlitedb.Config{Dir: t.TempDir()})
+		check(err)
+		defer databases.Close()
+		db, err := databases.Open(ctx, "db", add("bob", "b").lease, sqlitedb.Options{Import: sample})
+		check(err)
+		check(db.Close())
+		data(0, `\(sqlite\)`, "export", "db", filepath.Join(dir, "out.db"))
+		got, _ := os.ReadFile(filepath.Join(dir, "out.db"))
+		if want, _ := os.ReadFile(sample); len(got) < 100 || !bytes.Equal(got[100:], want[100:]) { // after the header
+			t.Error("the exported database differs")
+		}
+	}
 }
