@@ -255,3 +255,44 @@ func TestOverloadedLogKeepsAcknowledging(t *testing.T) {
 		wantMetrics(t, store, "tenure_store_queued_appends 0")
 	})
 }
+
+// The guide's table of costs has these counts. S3 charges for a listing as for a write.
+func TestCostsInTheGuide(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newRemote()
+		store := durable.New(b)
+		must(t, store.Erase(t.Context(), "other", scenario.Lease(t, 1))) // creates the store's identity
+		var writes, deletes atomic.Int64
+		b.inject(func(_ context.Context, name string, call func() error) error {
+			if name == "Delete" {
+				deletes.Add(1)
+			} else if name != "Head" && !strings.HasPrefix(name, "Get") {
+				writes.Add(1)
+			}
+			return call()
+		})
+		want := func(name string, cost [3]int, operation func()) {
+			t.Helper()
+			writes.Store(0)
+			deletes.Store(0)
+			requests, roundTrips := b.measure(operation)
+			if got := [3]int{requests - int(writes.Load()+deletes.Load()), int(writes.Load()), roundTrips}; got != cost {
+				t.Errorf("%s: got reads, writes and round trips %v, want %v", name, got, cost)
+			}
+		}
+		var log *durable.Log
+		epoch := uint64(0)
+		wake := func() { epoch++; log = mustOpen(t, store, epoch, withSnapshots(new(scenario.State))) }
+		want("create", [3]int{5, 3, 5}, wake)
+		want("append", [3]int{1, 1, 2}, func() { add(t, log, "x") })
+		want("read", [3]int{1, 0, 1}, func() { must(t, log.Read(t.Context(), readNothing)) })
+		add(t, log, repeat(6)...)
+		want("checkpoint", [3]int{0, 3, 4}, func() { must(t, log.Close()) })
+		wake()
+		add(t, log, repeat(6)...)
+		want("close", [3]int{}, func() { must(t, log.Close()) })
+		want("wake after a sleep", [3]int{11, 3, 6}, wake)
+		add(t, log, repeat(249)...)
+		want("wake after a crash", [3]int{260, 3, 14}, wake)
+	})
+}

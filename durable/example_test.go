@@ -2,6 +2,7 @@ package durable_test
 
 import (
 	"context"
+	"database/sql"
 	"fmt"
 	"io"
 	"log"
@@ -63,4 +64,18 @@ func Example() {
 	// Output:
 	// 1 milk;
 	// 2 milk;bread;
+}
+
+// The program must import a driver, here github.com/jackc/pgx/v5/stdlib.
+func ExamplePostgresIn() {
+	db, err := sql.Open("pgx", os.Getenv("DATABASE_URL"))
+	if err != nil {
+		log.Fatal(err)
+	}
+	db.SetMaxOpenConns(16)
+	db.SetMaxIdleConns(16)
+	backend := durable.PostgresIn(db, "notes")
+	if err := durable.Probe(context.Background(), backend); err != nil {
+		log.Fatal(err)
+	}
 }

@@ -56,15 +56,12 @@ func isFinal(err error) bool {
 // backOff waits after the nth attempt, counted from 0, has failed with cause. It returns
 // nil if another attempt should follow, and otherwise the error to report.
 func backOff(ctx context.Context, n int, since time.Time, cause error) error {
-	if isFinal(cause) || time.Since(since) >= retryWindow {
+	if isFinal(cause) || errors.Is(cause, ctx.Err()) || time.Since(since) >= retryWindow {
 		return cause
 	}
 	pause := min(4*time.Millisecond<<min(n, 8), maxPause)
-	err := sleep(ctx, pause/2+rand.N(pause/2))
-	if err != nil && !errors.Is(cause, err) {
+	if err := sleep(ctx, pause/2+rand.N(pause/2)); err != nil {
 		return fmt.Errorf("%w (last attempt: %w)", err, cause)
-	} else if err != nil {
-		return cause
 	}
 	return nil
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/rand"
 	"database/sql"
-	"database/sql/driver"
 	"errors"
 	"fmt"
 	"strings"
@@ -119,16 +118,12 @@ func (c *statementCounter) TraceQueryStart(ctx context.Context, _ *pgx.Conn, _ p
 
 func (*statementCounter) TraceQueryEnd(context.Context, *pgx.Conn, pgx.TraceQueryEndData) {}
 
-func countedConnector(t testing.TB, counter *statementCounter) driver.Connector {
+// openTenants opens n new logs with a pool of 16 connections.
+func openTenants(t testing.TB, n int, counter *statementCounter) (*sql.DB, durable.Backend, []*durable.Log) {
 	config, err := pgx.ParseConfig(setting(t, "DURABLE_POSTGRES"))
 	must(t, err)
 	config.Tracer = counter
-	return stdlib.GetConnector(*config)
-}
-
-// openTenants opens n new logs with a pool of 16 connections.
-func openTenants(t testing.TB, n int, counter *statementCounter) (*sql.DB, durable.Backend, []*durable.Log) {
-	db := sql.OpenDB(countedConnector(t, counter))
+	db := stdlib.OpenDB(*config)
 	t.Cleanup(func() { db.Close() })
 	db.SetMaxOpenConns(16)
 	db.SetMaxIdleConns(16)
