@@ -218,6 +218,10 @@ func (d *disorder) ask(ctx context.Context, client int) {
 // disordered is how many replicas there are.
 const disordered = 5
 
+// maxQuarantined bounds the healthy tenants, of 30, that one run may quarantine. A tenant
+// whose Open is slow during several kills in a row looks like their cause.
+const maxQuarantined = 4
+
 // strike does something to a replica, and returns the one that is there then.
 func (d *disorder) strike(r *replica) *replica {
 	action, pause := d.draw(7), d.upTo(15*time.Second)
@@ -310,6 +314,16 @@ func (d *disorder) run(settle func()) {
 		all[i] = d.come(fmt.Sprintf("r%d", i))
 		asking.Go(func() { d.ask(ctx, i) })
 	}
+	quarantined := make(map[string]bool) // no tenant crashes a replica, so each is a false positive
+	stopCounting := repeat(1, func(int) {
+		ctx, cancel := context.WithTimeout(d.Context(), time.Second)
+		defer cancel()
+		s, _ := fleet.ReadStatus(ctx, d.store, "books") // empty during an outage
+		for _, q := range s.Quarantined {
+			quarantined[q.Tenant] = true
+		}
+		time.Sleep(5 * time.Second)
+	})
 	for i := range all {
 		acting.Go(func() {
 			for time.Sleep(d.upTo(30 * time.Second)); time.Now().Before(end); time.Sleep(d.upTo(30 * time.Second)) {
@@ -348,6 +362,10 @@ func (d *disorder) run(settle func()) {
 	d.servedWithin(time.Minute + 2*(d.settings.TTL+d.settings.Patience) + suspectsWait)
 	stop()
 	asking.Wait()
+	stopCounting()
+	if d.Logf("%d healthy tenants were quarantined", len(quarantined)); len(quarantined) > maxQuarantined {
+		d.Errorf("want at most %d: %v", maxQuarantined, quarantined)
+	}
 	for _, r := range d.all {
 		if !slices.Contains(all, r) {
 			_ = r.Close() // a killed replica would retry for the rest of the test
