@@ -87,8 +87,8 @@ type Config[T any] struct {
 	Erase func(ctx context.Context, tenant string, lease *holder.Lease) error
 
 	// Patience is how long a request waits for its tenant, and how long Close may take.
-	// When a tenant has to close, its streams are cancelled after at most 2% of Patience,
-	// and other requests after 80%. 0 is DefaultPatience.
+	// Running requests get 80% of it to finish before a close. Streams get that time only
+	// while the tenant can still be served. 0 is DefaultPatience.
 	Patience time.Duration
 	// OpenTimeout is how long Open may take. Its context ends then, and if it doesn't
 	// return within the Patience after that, another replica gets the tenant when

@@ -26,8 +26,8 @@ func PathValue(name string) func(*http.Request) string {
 // that is flushed or exceeds 1 MiB is sent in pieces, each after a check. The
 // request's context is cancelled when the lease ends, and when the tenant must
 // move and has waited long enough. The body cannot be read after that, and a stream
-// stays writable for 10% of Patience. A move does not wait for a stream: a response that
-// is hijacked, or flushed without a Content-Length.
+// stays writable for 10% of Patience. A response that is hijacked, or flushed without a
+// Content-Length, is a stream: see [BeforeSend].
 //
 // An error from serve is logged and becomes status 500. It becomes 503 if it matches
 // [tenure.ErrFenced], [tenure.ErrUnavailable] or [ErrBroken], or if a move cancelled

@@ -73,8 +73,8 @@ func (f *Fleet[T]) Do(ctx context.Context, tenant string, work func(ctx context.
 // Config.Sync and then checks the lease. ctx is the context that [Fleet.Do] or
 // [Fleet.Route] passed to the call. [Fleet.Handle] does this for HTTP responses.
 //
-// It also marks the call as a stream, which is cancelled as soon as its tenant has to
-// close. A long poll calls it before it waits, so that it does not delay a move.
+// It also marks the call as a stream, which is cancelled as soon as a close holds the
+// tenant's other requests. A long poll calls it before it waits, so as not to stall them.
 func BeforeSend(ctx context.Context) error {
 	gate := local.GateOf(ctx)
 	if gate == nil {

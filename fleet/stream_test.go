@@ -65,7 +65,7 @@ func TestAStreamDoesNotStallItsTenant(t *testing.T) {
 						time.Sleep(10 * time.Millisecond)
 					})()
 					w.must(happen(all[0]))
-					if time.Sleep(time.Second); w.count() != 2 {
+					if time.Sleep(fleet.DefaultPatience); w.count() != 2 {
 						t.Errorf("%d opens", w.count())
 					}
 				})
@@ -74,7 +74,7 @@ func TestAStreamDoesNotStallItsTenant(t *testing.T) {
 	}
 }
 
-// A close cancels only streams. A response with a known end keeps its grace period.
+// A reopening cancels only streams. A response with a known end keeps its grace period.
 func TestFiniteResponsesOutliveAStream(t *testing.T) {
 	for kind, begin := range map[string]func(http.ResponseWriter){
 		"buffered":      func(http.ResponseWriter) {},
@@ -87,7 +87,7 @@ func TestFiniteResponsesOutliveAStream(t *testing.T) {
 				<-ctx.Done()
 				return nil
 			})
-			time.AfterFunc(time.Second, func() { _ = all[0].drain() })
+			time.AfterFunc(time.Second, func() { all[0].breakTenant(w.names[0]) })
 			response, aborted := all[0].call(w.names[0], func(w http.ResponseWriter, r *http.Request, _ *book) error {
 				begin(w)
 				time.Sleep(3 * time.Second)
@@ -159,6 +159,21 @@ func TestBeforeSendOutsideARequest(t *testing.T) {
 		w.must(all[0].Do(w.Context(), w.names[0], func(ctx context.Context, _ *book) error { ended = ctx; return fleet.BeforeSend(ctx) }))
 		if fleet.BeforeSend(ended) == nil || !errors.Is(fleet.BeforeSend(w.Context()), tenure.ErrInvalid) {
 			t.Error("a piece may be sent without a running request")
+		}
+	})
+}
+
+func TestAStreamMayFinishInADrain(t *testing.T) {
+	inWorld(t, 1, 1, asIs, func(w *world, all []*replica) {
+		w.join("r2")
+		time.AfterFunc(time.Second, func() { _ = all[0].drain() })
+		_, aborted := all[0].call(w.names[0], func(w http.ResponseWriter, r *http.Request, _ *book) error {
+			w.(http.Flusher).Flush()
+			time.Sleep(3 * time.Second)
+			return r.Context().Err()
+		})
+		if time.Sleep(200 * time.Millisecond); aborted || w.loads()["r2"] != 1 {
+			t.Errorf("aborted %t, loads %v", aborted, w.loads())
 		}
 	})
 }

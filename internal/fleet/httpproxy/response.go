@@ -237,10 +237,11 @@ func (a *Response) release() {
 
 // FlushError sends what there is.
 func (a *Response) FlushError() error {
-	if a.Header()["Content-Length"] == nil {
+	err := a.send(http.NewResponseController(a.inner).Flush)
+	if err == nil && a.Header()["Content-Length"] == nil {
 		a.markStream()
 	}
-	return a.send(http.NewResponseController(a.inner).Flush)
+	return err
 }
 
 // markStream reports to the gate that the response has no known end.

@@ -122,6 +122,18 @@ func (a *admission) noteSent(r *request, isStream bool) {
 	}
 }
 
+// contains reports whether a running request matches.
+func (a *admission) contains(match func(*request) bool) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for r := a.newest; r != nil; r = r.older {
+		if match(r) {
+			return true
+		}
+	}
+	return false
+}
+
 // cancelStreams cancels the streams that have sent nothing for silence.
 func (a *admission) cancelStreams(silence time.Duration) {
 	var streams []*request

@@ -25,6 +25,9 @@ const (
 // close begins to close an open tenant, or updates the reason of a close that has
 // begun. The caller holds the lock.
 func (s *Tenants[T]) close(r *record[T], reason Reason) {
+	if r.reason <= Idle {
+		r.tenancy.closeWanted = time.Now()
+	}
 	if r.phase == Serving || reason != Move {
 		r.reason = max(r.reason, reason)
 	}
@@ -33,10 +36,37 @@ func (s *Tenants[T]) close(r *record[T], reason Reason) {
 	case r.reason >= Evicted || s.stopped():
 		p.closing.end()
 		s.hold(r, nil)
-	case p.closing == nil || p.closing.queued == nil:
-		p.closing = s.closing.request(bulk, func(t *turn) { s.hold(r, t) })
+	case !p.lingers && (p.closing == nil || p.closing.queued == nil):
+		p.closing = s.closing.request(bulk, func(t *turn) {
+			if s.linger(r, p) {
+				t.end()
+			} else {
+				s.hold(r, t)
+			}
+		})
 	}
 }
+
+// linger postpones a close while a stream is in its grace period. The tenant is served
+// meanwhile, so the stream does not stall it. The caller holds the lock.
+func (s *Tenants[T]) linger(r *record[T], p *tenancy[T]) bool {
+	p.lingers = r.reason > Idle && p.requests.contains(func(c *request) bool {
+		return !c.sent.IsZero() && !c.began.After(p.closeWanted) && !s.graceOver(p, c.began)
+	})
+	if p.lingers {
+		time.AfterFunc(s.moment(), func() {
+			s.Mu.Lock()
+			defer s.Mu.Unlock()
+			if p.lingers = false; r.tenancy == p && r.reason != NoReason {
+				s.close(r, r.reason)
+			}
+		})
+	}
+	return p.lingers
+}
+
+// moment is how long an ordinary request is expected to take at most.
+func (s *Tenants[T]) moment() time.Duration { return s.Work.Patience / 50 }
 
 // taker returns the replica that is ready to take over an open tenant, or nil. It counts
 // only if the table shows this tenure: it may be ready for an earlier one. The caller
@@ -86,7 +116,7 @@ func (s *Tenants[T]) hold(r *record[T], t *turn) {
 		whenQuiet()
 		return
 	}
-	yield := time.AfterFunc(s.Work.Patience/50, t.free) // long requests must not block other tenants
+	yield := time.AfterFunc(s.moment(), t.free) // long requests must not block other tenants
 	s.closers.Go(func() {
 		closes := s.awaitRequests(r, p, taker, quiet)
 		s.Mu.Lock()
@@ -129,15 +159,16 @@ func (s *Tenants[T]) awaitRequests(r *record[T], p *tenancy[T], taker *state.Pee
 			s.Mu.Unlock()
 			return false
 		}
-		changed, overdue := s.NextChange(r.name), s.graceOver(p, began)
+		newest, busy := p.requests.activity()
+		changed, overdue := s.NextChange(r.name), busy && (s.graceOver(p, newest) || s.graceOver(p, began))
 		s.Mu.Unlock()
 		if overdue {
 			s.cancelRequests(r, p, quiet)
 			return true
 		}
 		// A stream has no end to wait for. One that is still sending gets a moment to finish.
-		if grace := s.Work.Patience / 50; time.Since(began) < grace {
-			p.requests.cancelStreams(grace)
+		if time.Since(began) < s.moment() {
+			p.requests.cancelStreams(s.moment())
 		} else {
 			p.requests.cancelStreams(0)
 		}
@@ -154,14 +185,15 @@ func (s *Tenants[T]) awaitRequests(r *record[T], p *tenancy[T], taker *state.Pee
 	}
 }
 
-// graceOver reports whether the running requests have had their time to finish.
-// In a drain that time counts from the start of the drain, or of the request if
-// that is later, so that long requests cost it once and not once per tenant. The
-// caller holds the lock.
-func (s *Tenants[T]) graceOver(p *tenancy[T], held time.Time) bool {
-	grace := s.Work.Patience * 4 / 5 // held requests wait for the whole Patience
-	newest, busy := p.requests.activity()
-	return busy && (time.Since(held) >= grace || s.leaving() && min(time.Since(s.leftAt), time.Since(newest)) >= grace)
+// graceOver reports whether a request has had its time to finish. That counts from the
+// request's start, or from the decision to close if that is later. A drain decides for all
+// tenants, so that long requests cost it one grace period. The caller holds the lock.
+func (s *Tenants[T]) graceOver(p *tenancy[T], began time.Time) bool {
+	decided := time.Since(p.closeWanted)
+	if s.leaving() {
+		decided = max(decided, time.Since(s.leftAt))
+	}
+	return min(decided, time.Since(began)) >= s.Work.Patience*4/5 // held requests wait for the whole Patience
 }
 
 // reliefPeriod is how long a stalled move may admit any request.

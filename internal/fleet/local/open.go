@@ -25,9 +25,11 @@ type tenancy[T any] struct {
 	cancel context.CancelCauseFunc
 	over   chan struct{} // closed when the tenant is closed and released
 
-	closing *turn // while it waits in Serving for its turn to close
-	served  bool  // false if Open timed out
-	revived bool  // it was retired when it opened, and the mark has been removed
+	closeWanted time.Time // when it got its reason to close
+	lingers     bool      // see linger
+	closing     *turn     // while it waits in Serving for its turn to close
+	served      bool      // false if Open timed out
+	revived     bool      // it was retired when it opened, and the mark has been removed
 
 	// These are set in on-demand fleets only, under the lock.
 	slot     *slot

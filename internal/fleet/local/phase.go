@@ -50,8 +50,9 @@ type Reason uint8
 
 // The reasons for a close. A later one overrides an earlier one.
 //
-// Up to Shutdown, the tenant keeps serving until it is its turn to close, and a request
-// cancels Idle meanwhile. From Evicted on, requests are held immediately. Only Move lets
+// Up to Shutdown, the tenant keeps serving until streams have had their time and
+// it is its turn to close. A request cancels Idle meanwhile.
+// From Evicted on, requests are held immediately. Only Move lets
 // a held tenant return to Serving.
 const (
 	NoReason Reason = iota

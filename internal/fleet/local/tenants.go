@@ -156,14 +156,11 @@ func (s *Tenants[T]) tidy(r *record[T]) {
 	}
 }
 
-// Phase returns a tenant's phase.
-func (s *Tenants[T]) Phase(name string) Phase { return s.lookup(name).phase }
-
 // IsOpen reports whether a tenant is open on this replica.
 func (s *Tenants[T]) IsOpen(name string) bool { return s.lookup(name).tenancy != nil }
 
 // InUse reports whether the table must keep a tenant's entry.
-func (s *Tenants[T]) InUse(name string) bool { return s.Phase(name) != Absent }
+func (s *Tenants[T]) InUse(name string) bool { return s.lookup(name).phase != Absent }
 
 // NextChange returns a channel that is closed when the tenant's record or keys change.
 func (s *Tenants[T]) NextChange(name string) <-chan struct{} {

@@ -11,7 +11,6 @@ import (
 
 	"example.com/tenure/internal/fleet/placement"
 	"example.com/tenure/internal/fleet/state"
-	"example.com/tenure/internal/fleet/task"
 )
 
 // A Tenant is an entry of the tenant list.
@@ -95,14 +94,15 @@ func (p *Planner) callList(ctx context.Context) []Tenant {
 	ctx, cancel := context.WithTimeout(ctx, listTime)
 	defer cancel()
 	var list []Tenant
-	var err error
-	returned, hangs := p.Work.Attend(ctx, func() {
-		list, err = task.Guard("the list of tenants", func() ([]Tenant, error) { return p.List(ctx) })
+	call := p.Work.Call("the list of tenants", func() (err error) {
+		list, err = p.List(ctx)
+		return err
 	})
-	if hangs {
+	if !call.Wait(ctx, p.Work.Patience) {
 		p.Logger.Error("the tenant list function ignores its cancelled context; no list is read until it returns")
-		<-returned
+		<-call.Returned
 	}
+	err := call.Err
 	if err == nil && !slices.ContainsFunc(list, func(t Tenant) bool { return state.IsTenant(t.Name) }) {
 		err = fmt.Errorf("ignoring a list with %d names, none of them valid", len(list))
 	}

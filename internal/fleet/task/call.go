@@ -2,10 +2,13 @@ package task
 
 import (
 	"context"
+	"fmt"
+	"runtime/debug"
 	"time"
 )
 
-// A Call is a running callback of the service. A panic becomes its error.
+// A Call is a running callback of the service. A panic becomes its error: otherwise it
+// would crash this replica, and then each one that gets the tenant.
 type Call struct {
 	Returned chan struct{} // closed when the callback has returned
 	Err      error         // valid after that
@@ -16,7 +19,12 @@ func (g *Group) Call(name string, callback func() error) *Call {
 	c := &Call{Returned: make(chan struct{})}
 	g.Go(func() {
 		defer close(c.Returned)
-		_, c.Err = Guard(name, func() (none struct{}, err error) { return none, callback() })
+		defer func() {
+			if p := recover(); p != nil {
+				c.Err = fmt.Errorf("%s panicked: %v\n%s", name, p, debug.Stack())
+			}
+		}()
+		c.Err = callback()
 	})
 	return c
 }

@@ -5,8 +5,6 @@ package task
 import (
 	"context"
 	"errors"
-	"fmt"
-	"runtime/debug"
 	"sync"
 	"time"
 
@@ -38,38 +36,6 @@ func (g *Group) Finishing() (context.Context, context.CancelFunc) {
 		cancel()
 	})
 	return ctx, func() { forget(); cancel() }
-}
-
-// Attend calls a function of the service, and waits for it until the Patience has passed
-// since ctx ended. If it hangs then, it is left alone: returned tells when it is over.
-func (g *Group) Attend(ctx context.Context, call func()) (returned <-chan struct{}, hangs bool) {
-	done := make(chan struct{})
-	g.Go(func() {
-		defer close(done)
-		call()
-	})
-	select {
-	case <-done:
-		return done, false
-	case <-ctx.Done():
-	}
-	select {
-	case <-done:
-		return done, false
-	case <-time.After(g.Patience):
-		return done, true
-	}
-}
-
-// Guard calls a function of the service for one tenant. One that panics would end
-// this replica, and then each that gets the tenant after it.
-func Guard[R any](name string, call func() (R, error)) (result R, err error) {
-	defer func() {
-		if p := recover(); p != nil {
-			err = fmt.Errorf("%s panicked: %v\n%s", name, p, debug.Stack())
-		}
-	}()
-	return call()
 }
 
 // ReleaseAll ends keys that only say something.
