@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -16,12 +17,12 @@ import (
 )
 
 // A blackHole answers no dial.
-type blackHole struct{ dials int }
+type blackHole struct{ dials atomic.Int32 }
 
 func (*blackHole) Listen(string) (net.Listener, error) { return nil, net.ErrClosed }
 
 func (h *blackHole) Dial(ctx context.Context, _ string) (net.Conn, error) {
-	h.dials++
+	h.dials.Add(1)
 	<-ctx.Done()
 	return nil, ctx.Err()
 }
@@ -45,8 +46,8 @@ func TestWaitersShareAFailedDial(t *testing.T) {
 			})
 		}
 		wg.Wait()
-		if took := time.Since(start); took != dialTimeout || hole.dials != 1 {
-			t.Errorf("%d dials took %v, want one of %v", hole.dials, took, dialTimeout)
+		if took := time.Since(start); took != dialTimeout || hole.dials.Load() != 1 {
+			t.Errorf("%d dials took %v, want one of %v", hole.dials.Load(), took, dialTimeout)
 		}
 		if len(p.byAddr)+len(p.dials) != 0 {
 			t.Errorf("%d Pool are kept of an address at which nobody answers", len(p.byAddr))
@@ -89,8 +90,8 @@ func TestDialOutlivesItsCaller(t *testing.T) {
 			}
 		}
 		p.Close()
-		if hole.dials != 1 {
-			t.Errorf("%d dials for 3 short calls, want 1", hole.dials)
+		if hole.dials.Load() != 1 {
+			t.Errorf("%d dials for 3 short calls, want 1", hole.dials.Load())
 		}
 	})
 }
