@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+
+	"example.com/tenure/internal/input"
 )
 
 // Room is how many lines wait at most, beside as many that are being written.
@@ -100,12 +102,24 @@ func (q *queue) write() {
 		}
 		q.mu.Unlock()
 		for _, l := range lines {
-			q.out.ResetNamed(l.name).Log(l.level, l.msg, l.args...)
+			q.out.ResetNamed(l.name).Log(l.level, l.msg, redacted(l.args)...)
 		}
 		if dropped > 0 {
 			q.out.Warn("log lines were dropped because the output is too slow", "lines", dropped)
 		}
 	}
+}
+
+// redacted masks the secrets in errors, and the forwarding secret in keys.
+func redacted(args []any) []any {
+	for i := 1; i < len(args); i += 2 {
+		if text, ok := args[i].(string); ok && args[i-1] == "error" {
+			args[i] = input.Redact(text)
+		} else if ok {
+			args[i] = input.MaskHop(text)
+		}
+	}
+	return args
 }
 
 // fixed returns a value that says now and later what v says now.
