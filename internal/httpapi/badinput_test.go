@@ -51,16 +51,16 @@ func TestBadInput(t *testing.T) {
 		{"POST /v1/acquire", `{"key":"k","owner":"r","request_id":"a","ttl_ms":86400001}`, 400, `k: invalid ttl_ms 86400001: must be from 100 to 3600000`},
 		{"POST /v1/acquire", `{"key":"k","owner":"r","request_id":"a","ttl_ms":9223372036854775807}`, 400, `k: invalid ttl_ms 9223372036854775807: must be from 100 to 3600000`},
 		{"POST /v1/acquire", `{"key":"k","owner":"r","request_id":"a","ttl_ms":9223372036854775808}`, 400,
-			`invalid ttl_ms 9223372036854775808: must be a whole number, without fraction or exponent, that fits 64 bits`},
-		{"POST /v1/acquire", `{"key":"k","owner":"r","request_id":"a","ttl_ms":1e4}`, 400, `invalid ttl_ms 1e4: must be a whole number, without fraction or exponent, that fits 64 bits`},
-		{"POST /v1/acquire", `{"key":"k","owner":"r","request_id":"a","ttl_ms":"10s"}`, 400, `invalid ttl_ms given as string: must be a whole number, without fraction or exponent, that fits 64 bits`},
+			`invalid ttl_ms 9223372036854775808: must be a whole number that fits 64 bits`},
+		{"POST /v1/acquire", `{"key":"k","owner":"r","request_id":"a","ttl_ms":1000.5}`, 400, `invalid ttl_ms 1000.5: must be a whole number that fits 64 bits`},
+		{"POST /v1/acquire", `{"key":"k","owner":"r","request_id":"a","ttl_ms":"10s"}`, 400, `invalid ttl_ms given as string: must be a whole number that fits 64 bits`},
 		{"POST /v1/acquire", `{"key":"k","owner":"r","request_id":"a","ttl_ms":1000,"wait_ms":-1}`, 400, `k: invalid wait_ms -1: must be from 0 to 86400000`},
 		{"POST /v1/acquire", `{"key":"k","owner":"r","request_id":"a","ttl_ms":1000,"wait_ms":86400001}`, 400, `k: invalid wait_ms 86400001: must be from 0 to 86400000`},
 		{"POST /v1/renew", `{"owner":"r","ttl_ms":99,"tenures":[{"key":"k","epoch":1}]}`, 400, `invalid ttl_ms 99: must be from 100 to 3600000`},
 		{"POST /v1/forget", `{"owner":"r","key":"k","epoch":0}`, 400, `k: invalid epoch 0: must be from 1 to 9007199254740991`},
 		{"POST /v1/forget", `{"owner":"r","key":"k","epoch":9007199254740992}`, 400, `k: invalid epoch 9007199254740992: must be from 1 to 9007199254740991`},
-		{"POST /v1/forget", `{"owner":"r","key":"k","epoch":"one"}`, 400, `invalid epoch given as string: must be a whole number, without fraction or exponent, that fits 64 bits`},
-		{"POST /v1/forget", `{"owner":"r","key":"k","epoch":-1}`, 400, `invalid epoch -1: must be a whole number, without fraction or exponent, that fits 64 bits`},
+		{"POST /v1/forget", `{"owner":"r","key":"k","epoch":"one"}`, 400, `invalid epoch given as string: must be a whole number that fits 64 bits`},
+		{"POST /v1/forget", `{"owner":"r","key":"k","epoch":-1}`, 400, `invalid epoch -1: must be a whole number that fits 64 bits`},
 		{"POST /v1/forget", `{"owner":"r","key":"k","epoch":null}`, 400, `k: invalid epoch 0: must be from 1 to 9007199254740991`},
 
 		// The shape of a body.
@@ -324,5 +324,16 @@ func BenchmarkDecodeBody(b *testing.B) {
 		if err := decodeBody(body, new(RenewRequest)); err != nil {
 			b.Fatal(err)
 		}
+	}
+}
+
+func TestWholeNumbersMayBeFloats(t *testing.T) {
+	var got RenewRequest
+	err := decodeBody([]byte(`{"owner":"\"1.0","ttl_ms":60000.0,"tenures":[{"key":"2e0","epoch":1.27e11},{"key":"k","epoch":9007199254740993}]}`), &got)
+	if want := (RenewRequest{`"1.0`, 60000, Items[Tenure]{{"2e0", 127e9}, {"k", 9007199254740993}}}); err != nil || !reflect.DeepEqual(got, want) {
+		t.Errorf("got %+v, %v", got, err)
+	}
+	if err := decodeBody([]byte(`{"epoch":9007199254740993.0}`), new(ForgetRequest)); err == nil {
+		t.Error("an epoch that a float cannot hold was accepted")
 	}
 }

@@ -7,9 +7,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"mime"
 	"net/http"
 	"reflect"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -91,10 +93,13 @@ func decodeBody(body []byte, into any) error {
 		return invalid("body", shown(body), "in UTF-8")
 	}
 	err := decodeObject(body, into)
+	var wrong *json.UnmarshalTypeError
+	if errors.As(err, &wrong) && strings.HasPrefix(wrong.Value, "number ") {
+		err = decodeObject(stringOrNumber.ReplaceAllFunc(body, asInteger), into)
+	}
 	if err == nil {
 		return nil
 	}
-	var wrong *json.UnmarshalTypeError
 	if !errors.As(err, &wrong) {
 		return invalid("body", fmt.Sprintf("%s (%v)", shown(body), err), "one JSON object and nothing after it")
 	}
@@ -104,6 +109,17 @@ func decodeBody(body []byte, into any) error {
 		value = "given as " + value
 	}
 	return invalid(field, value, boundOf(wrong.Type))
+}
+
+var stringOrNumber = regexp.MustCompile(`"(?:[^"\\]|\\.)*"|-?\d[\d.eE+-]*`)
+
+// asInteger rewrites a whole number such as 60000.0 or 6e4, which is how many languages
+// encode a computed duration. From 2^53 on, a float may have lost digits.
+func asInteger(token []byte) []byte {
+	if n, err := strconv.ParseFloat(string(token), 64); err == nil && n == math.Trunc(n) && math.Abs(n) < 1<<53 {
+		return strconv.AppendInt(nil, int64(n), 10)
+	}
+	return token
 }
 
 // decodeObject reads an object, and refuses a field that it doesn't know, in another
@@ -170,7 +186,7 @@ func boundOf(t reflect.Type) string {
 	case reflect.Bool:
 		return "true or false"
 	}
-	return "a whole number, without fraction or exponent, that fits 64 bits"
+	return "a whole number that fits 64 bits"
 }
 
 // shown returns a piece of a request as a message has it: short and printable.
