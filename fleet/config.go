@@ -85,6 +85,10 @@ type Config[T any] struct {
 	// remove data of lower epochs only, and must never remove the seal. It must
 	// succeed for a tenant without data. ctx is cancelled as for Open.
 	Erase func(ctx context.Context, tenant string, lease *holder.Lease) error
+	// Check, if set, reports whether this replica can use its store, as
+	// durable.Store.Check does. It runs every 10 s, and ctx ends after 10 s. An error
+	// appears in the [Status], the metrics and the log, and has no other effect.
+	Check func(ctx context.Context) error
 
 	// Patience is how long a request waits for its tenant, and how long Close may take.
 	// Running requests get 80% of it to finish before a close. Streams get that time only
@@ -108,6 +112,10 @@ type Config[T any] struct {
 	// nor, while the CPU has time, do calls older than 20% of Patience. 0 is no limit;
 	// [AutoRunning] adapts it.
 	MaxRunning int
+	// HungAfter is how long a request, Open, Close or Erase may run before the [Status]
+	// lists its tenant as hung. It cancels nothing, and streams are exempt. 0 is
+	// DefaultHungAfter, and a negative value is no limit.
+	HungAfter time.Duration
 	// Quiet is how long the fleet has to have been the same before tenants are
 	// moved for balance, and how long one that has moved stays. 0 is
 	// DefaultQuiet.

@@ -42,6 +42,7 @@ type Fleet[T any] struct {
 	planner      *planner.Planner
 	tenants      *local.Tenants[T]
 	limiter      *running.Limiter // nil without MaxRunning
+	monitor      *monitor[T]
 
 	mu       sync.Mutex // also guards the records of tenants
 	table    *state.Table
@@ -86,11 +87,12 @@ func Join[T any](ctx context.Context, cfg Config[T]) (*Fleet[T], error) {
 	f.drained, f.markDrained = context.WithCancel(f.life)
 	f.initPeers()
 	f.limiter = cfg.newLimiter()
+	f.initMonitor()
 	f.work = &task.Group{Life: f.life, TTL: cfg.TTL, Patience: cfg.Patience}
 	f.tenants = local.New(local.Config[T]{
 		Service: local.Callbacks[T]{Warm: cfg.Warm, Open: cfg.Open, Sync: cfg.Sync, Close: cfg.Close, Erase: cfg.Erase},
 		Store:   cfg.Cluster, Holder: f.holder, Me: f.me, Table: f.table, Mu: &f.mu, Work: f.work, Leaving: f.leaving,
-		Metrics: &f.metrics, Logger: cfg.Logger, OpenTimeout: cfg.OpenTimeout, MoveTime: cfg.moveTime(),
+		Metrics: &f.metrics, Opened: f.monitor.opened, Logger: cfg.Logger, OpenTimeout: cfg.OpenTimeout, MoveTime: cfg.moveTime(),
 		MaxOpening: cfg.MaxOpening, MaxClosing: cfg.MaxClosing, Demand: demand, MayBeListed: cfg.Tenants.filter(), Elsewhere: refer,
 	})
 	f.planner = planner.New(planner.Config{
@@ -133,6 +135,7 @@ func (f *Fleet[T]) startServing(ctx context.Context) error {
 		return err
 	}
 	f.work.Go(f.watchReach)
+	f.monitor.start()
 	f.work.Go(func() { f.planner.Run(f.leaving) })
 	if f.cfg.Tenants.demand != nil {
 		f.work.Go(f.watchMode)

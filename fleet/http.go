@@ -1,6 +1,7 @@
 package fleet
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -32,13 +33,21 @@ func PathValue(name string) func(*http.Request) string {
 // An error from serve is logged and becomes status 500. It becomes 503 if it matches
 // [tenure.ErrFenced], [tenure.ErrUnavailable] or [ErrBroken], or if a move cancelled
 // the request. For any other status, serve writes the response and returns nil.
-// An unknown tenant gets 404.
+// An unknown tenant gets 404. The client gets the text of [Fleet.ErrorText], never
+// that of the error.
 func (f *Fleet[T]) Handle(tenant func(*http.Request) string, serve func(w http.ResponseWriter, r *http.Request, t T) error) http.Handler {
 	return f.handler(tenant, func(r *http.Request, x *httpproxy.Exchange) (Outcome, error) {
+		status := new(int)
 		return f.Route(r.Context(), Call[T]{
-			Tenant: x.Tenant, Method: r.Pattern, Forward: forwardHTTP(x),
+			Tenant: x.Tenant, Method: r.Pattern, Forward: forwardHTTP(x), status: status,
 			Serve: func(ctx context.Context, t T, _ *holder.Lease) error {
-				return x.Serve(ctx, local.GateOf(ctx), func(w http.ResponseWriter, r *http.Request) error { return serve(w, r, t) })
+				return x.Serve(ctx, local.GateOf(ctx), func(w http.ResponseWriter, r *http.Request) error {
+					err := serve(w, r, t)
+					if response, ok := w.(interface{ Status() int }); ok {
+						*status = response.Status()
+					}
+					return err
+				})
 			},
 		})
 	})
@@ -52,7 +61,7 @@ func (f *Fleet[T]) HandleDelete(tenant func(*http.Request) string) http.Handler 
 	return f.handler(tenant, func(r *http.Request, x *httpproxy.Exchange) (Outcome, error) {
 		outcome, err := f.Route(r.Context(), Call[T]{Tenant: x.Tenant, Delete: true, Forward: forwardHTTP(x)})
 		if errors.Is(err, errors.ErrUnsupported) {
-			err = &httpproxy.StatusError{Status: http.StatusNotImplemented, Text: err.Error()}
+			err = &httpproxy.StatusError{Status: http.StatusNotImplemented, Text: "deletion is unsupported: the fleet needs OnDemand and Erase"}
 		} else if err == nil && !x.Relayed {
 			x.NoContent()
 		}
@@ -87,14 +96,23 @@ func (f *Fleet[T]) handler(tenant func(*http.Request) string, run func(*http.Req
 		}
 		x.Discard()
 		status, text := httpError(outcome, err)
+		declined := x.Forwarded && outcome == NotExecuted && (status == http.StatusMisdirectedRequest || status == http.StatusNotFound || errors.Is(err, ErrClosed))
 		// The sender's view of the tenant may be newer or older than this replica's.
-		if x.Forwarded && outcome == NotExecuted && (status == http.StatusMisdirectedRequest || status == http.StatusNotFound || errors.Is(err, ErrClosed)) {
+		if declined {
 			httpproxy.Decline(w)
 		}
 		if status == http.StatusServiceUnavailable {
 			w.Header().Set("Retry-After", "1")
-		} else if status >= http.StatusInternalServerError && r.Context().Err() == nil {
-			f.cfg.Logger.Error("a request failed", "tenant", x.Tenant, "path", r.URL.Path, "error", err)
+		}
+		switch {
+		case status == http.StatusNotFound && outcome == NotExecuted:
+			text = f.ErrorText(x.Tenant, r.Pattern, outcome, err)
+		case status < http.StatusInternalServerError || declined || errors.Is(r.Context().Err(), context.Canceled):
+			text = cmp.Or(text, http.StatusText(status))
+		case text == "":
+			text = f.ErrorText(x.Tenant, cmp.Or(r.Pattern, r.URL.Path), outcome, err)
+		default:
+			f.cfg.Logger.Error("a request failed", "tenant", x.Tenant, "route", r.Pattern, "error", err)
 		}
 		x.Fail(status, text)
 	})
@@ -119,25 +137,20 @@ func again(err error) bool {
 	return errors.Is(err, tenure.ErrFenced) || errors.Is(err, tenure.ErrUnavailable) || errors.Is(err, ErrBroken) || errors.Is(err, local.ErrMoved) || errors.Is(err, ErrClosed)
 }
 
-// httpError returns the response for a failed request. It hides the text of the
-// service's own errors.
+// httpError returns the status of a failed request, and its text unless that is to come
+// from ErrorText.
 func httpError(outcome Outcome, err error) (status int, text string) {
 	var explicit *httpproxy.StatusError
 	var elsewhere *ElsewhereError
-	var unavailable *tenure.UnavailableError
 	switch {
 	case errors.As(err, &explicit):
 		return explicit.Status, explicit.Text
 	case outcome == NotExecuted && errors.As(err, &elsewhere):
-		return http.StatusMisdirectedRequest, err.Error()
-	case errors.Is(err, ErrNoTenant):
-		return http.StatusNotFound, err.Error()
-	case outcome != NotExecuted && errors.As(err, &unavailable) && !unavailable.MaybeApplied:
-		own := *unavailable // a call of the handler was not applied, but the handler has run
-		own.MaybeApplied = true
-		return http.StatusServiceUnavailable, own.Error()
+		return http.StatusMisdirectedRequest, "another replica serves the tenant"
+	case errors.Is(err, ErrNoTenant) && !errors.Is(err, tenure.ErrFenced): // a former owner cannot know
+		return http.StatusNotFound, ErrNoTenant.Error()
 	case again(err):
-		return http.StatusServiceUnavailable, err.Error()
+		return http.StatusServiceUnavailable, ""
 	}
-	return http.StatusInternalServerError, "the request failed"
+	return http.StatusInternalServerError, ""
 }

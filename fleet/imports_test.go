@@ -12,7 +12,7 @@ func TestImportDirection(t *testing.T) {
 	for dir, allowed := range map[string][]string{
 		"placement": {},
 		"keys":      {},
-		"state":     {"", "/internal/fleet/keys", "/internal/fleet/placement"},
+		"state":     {"", "/internal/fleet/keys", "/internal/fleet/load", "/internal/fleet/placement"},
 		"task":      {"", "/holder"},
 		"crash":     {"", "/holder", "/internal/fleet/state", "/internal/fleet/task"},
 		"planner":   {"", "/holder", "/internal/fleet/placement", "/internal/fleet/state", "/internal/fleet/task"},

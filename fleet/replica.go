@@ -111,6 +111,7 @@ func (f *Fleet[T]) observe(changes []tenure.Event) {
 	}
 	f.tenants.Flush()
 	f.planner.Wake()
+	f.monitor.noteOrders()
 }
 
 // prune regularly frees what sleeping tenants and departed replicas leave in memory.

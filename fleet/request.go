@@ -3,6 +3,7 @@ package fleet
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"example.com/tenure"
 	"example.com/tenure/internal/fleet/link"
@@ -62,11 +63,15 @@ func (e *ElsewhereError) Error() string {
 // The context of work is also cancelled when the lease ends, and when the work delays a
 // close of the tenant for too long.
 func (f *Fleet[T]) Do(ctx context.Context, tenant string, work func(ctx context.Context, t T) error) error {
-	request, err := f.enter(ctx, &local.Query{Tenant: tenant})
+	q, began := &local.Query{Tenant: tenant}, time.Now()
+	request, err := f.enter(ctx, q)
 	if err != nil {
+		f.monitor.refused(tenant, began, err)
 		return err
 	}
-	return request.Run(work)
+	err = request.Run(work)
+	f.monitor.served(ctx, q, began, request.IsStream(), unavailability(err))
+	return err
 }
 
 // BeforeSend reports whether a running call may send a piece of its result. It calls

@@ -48,6 +48,8 @@ type Call[T any] struct {
 	// [tenure.ErrUnavailable]. If the other replica reported [ErrNoTenant],
 	// return that.
 	Forward func(ctx context.Context, to Hop) (Outcome, error)
+
+	status *int // of the HTTP response that Serve has written
 }
 
 // Route runs a call on the replica that serves its tenant, at most once. It waits
@@ -56,11 +58,16 @@ type Call[T any] struct {
 //
 // The errors are those of [Fleet.Do] and of Call.Forward. Without Forward, a
 // tenant of another replica gives NotExecuted and an [*ElsewhereError].
-func (f *Fleet[T]) Route(ctx context.Context, c Call[T]) (Outcome, error) {
+func (f *Fleet[T]) Route(ctx context.Context, c Call[T]) (outcome Outcome, err error) {
 	if c.Serve == nil && !c.Delete {
 		return NotExecuted, &tenure.InvalidError{Field: "serve", Value: "nil", Bound: "a function that runs the call"}
 	}
-	q := &local.Query{Tenant: c.Tenant, Route: c.Method}
+	q, began := &local.Query{Tenant: c.Tenant, Route: c.Method}, time.Now()
+	defer func() {
+		if outcome == NotExecuted {
+			f.monitor.refused(c.Tenant, began, err)
+		}
+	}()
 	for pause := firstPause; ; pause = min(2*pause, longestPause) {
 		outcome, err := f.runHere(ctx, q, c)
 		to, moved := err.(*ElsewhereError)
@@ -108,11 +115,13 @@ func (f *Fleet[T]) runHere(ctx context.Context, q *local.Query, c Call[T]) (Outc
 		}
 		return outcomeOf(err), err
 	}
+	began := time.Now()
 	request, err := f.enter(ctx, q)
 	if err != nil {
 		return NotExecuted, err
 	}
 	err = request.Run(func(ctx context.Context, t T) error { return c.Serve(ctx, t, request.Lease()) })
+	f.monitor.served(ctx, q, began, request.IsStream(), c.failure(err))
 	return outcomeOf(err), err
 }
 

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"example.com/tenure"
+	"example.com/tenure/internal/fleet/load"
 	"example.com/tenure/internal/fleet/placement"
 	"example.com/tenure/internal/fleet/state"
 	"example.com/tenure/internal/fleet/stats"
@@ -24,6 +25,44 @@ type Status struct {
 	Quarantined []Quarantined `json:"quarantined,omitempty"`
 	// OnDemand says that tenants sleep when idle. Tenants then counts the awake ones.
 	OnDemand bool `json:"on_demand,omitempty"`
+
+	// Problems lists what needs an operator, likely causes first. A problem appears
+	// within 30 s. Replicas of 0.2.0 report neither problems nor load.
+	Problems []Problem `json:"problems,omitempty"`
+	// Load has an entry for each replica that has had requests in the last minute.
+	Load []Load `json:"load,omitempty"`
+}
+
+// A Problem is a failing tenant, or a fault of whole replicas.
+type Problem struct {
+	// Kind is "store" (Config.Check fails), "placement" (no replica accepts tenants),
+	// "open", "hung" or "request". Later versions may add kinds.
+	Kind string `json:"kind"`
+	// Tenant is empty for the first two kinds, and in the entry that stands for the tenants
+	// beyond the five of each kind that a replica lists.
+	Tenant   string    `json:"tenant,omitempty"`
+	Replicas []string  `json:"replicas,omitempty"`
+	Since    time.Time `json:"since,omitzero"`
+	Cause    string    `json:"cause"` // for operators only: it can name hosts and paths
+}
+
+// A Load summarizes the requests that one replica served in a minute that ended up to
+// 15 s ago. Its percentiles are estimates.
+type Load struct {
+	Replica  string        `json:"replica"`
+	Requests uint64        `json:"requests"`
+	Errors   uint64        `json:"errors"`
+	Median   time.Duration `json:"median_ns"`
+	P99      time.Duration `json:"p99_ns"`
+	Busiest  []TenantLoad  `json:"busiest,omitempty"` // by number and duration of requests
+}
+
+// A TenantLoad is a tenant's part of a [Load].
+type TenantLoad struct {
+	Tenant   string        `json:"tenant"`
+	Requests uint64        `json:"requests"`
+	Errors   uint64        `json:"errors"`
+	Mean     time.Duration `json:"mean_ns"`
 }
 
 // A Quarantined is a tenant during or soon after whose Open replicas crashed.
@@ -118,7 +157,19 @@ func publicStatus(s state.Status) Status {
 		Moves:       convert(s.Moves, func(m state.Move) Move { return Move(m) }),
 		Unserved:    convert(s.Unserved, func(u state.Unserved) Unserved { return Unserved(u) }),
 		Quarantined: convert(s.Quarantined, func(q state.Quarantined) Quarantined { return Quarantined(q) }),
+		Problems:    convert(s.Problems, func(p state.Problem) Problem { return Problem{string(p.Kind), p.Tenant, p.Replicas, p.Since, p.Cause} }),
+		Load:        publicLoad(s.Replicas),
 	}
+}
+
+func publicLoad(replicas []state.Replica) (loads []Load) {
+	for _, r := range replicas {
+		if m := load.LastMinute(r.Series); m.Requests > 0 {
+			busiest := convert(r.Busiest, func(t load.Tenant) TenantLoad { return TenantLoad{t.Name, t.Requests, t.Errors, t.Mean()} })
+			loads = append(loads, Load{r.Replica, m.Requests, m.Errors, m.Median, m.P99, busiest})
+		}
+	}
+	return loads
 }
 
 func publicReplica(r state.Replica) Replica {
@@ -171,7 +222,10 @@ func (f *Fleet[T]) gauges() stats.Gauges {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	s := f.table.Status()
-	g := stats.Gauges{Open: f.tenants.OpenCount(), Unserved: len(s.Unserved), Quarantined: len(s.Quarantined)}
+	g := stats.Gauges{Open: f.tenants.OpenCount(), Unserved: len(s.Unserved), Quarantined: len(s.Quarantined), Problems: make(map[load.Kind]int)}
+	for _, p := range s.Problems {
+		g.Problems[p.Kind]++
+	}
 	for _, r := range s.Replicas {
 		if r.Unreachable {
 			g.Unreachable++

@@ -222,8 +222,9 @@ func (r *Replica) during(ctx context.Context) (context.Context, func()) {
 }
 
 // Join makes the replica a member of its fleet. It sets the Name, Cluster, Replica,
-// Addr and TLS of cfg, and the Logger unless cfg has one. A MaxRunning of 0 becomes
-// [fleet.AutoRunning]. The replica closes the fleet. After an error, call [Replica.Close].
+// Addr and TLS of cfg, and the Logger and Check unless cfg has them. A MaxRunning of 0
+// becomes [fleet.AutoRunning]. The replica closes the fleet. After an error, call
+// [Replica.Close].
 func Join[T any](ctx context.Context, r *Replica, cfg fleet.Config[T]) (*fleet.Fleet[T], error) {
 	if r.fleet != nil {
 		return nil, errors.New("service.Join: the replica has already joined its fleet")
@@ -232,6 +233,9 @@ func Join[T any](ctx context.Context, r *Replica, cfg fleet.Config[T]) (*fleet.F
 	cfg.Name, cfg.Cluster, cfg.Replica, cfg.Addr, cfg.TLS = r.name, r.cluster, o.ID, o.Advertise, o.tls()
 	cfg.TTL, cfg.Logger = cmp.Or(o.TTL, cfg.TTL), cmp.Or(cfg.Logger, r.partLog)
 	cfg.MaxRunning = cmp.Or(cfg.MaxRunning, fleet.AutoRunning)
+	if cfg.Check == nil {
+		cfg.Check = r.store.Check
+	}
 	if cfg.Transport == nil && o.Network != nil {
 		cfg.Transport = transportOn(o.Network)
 	}

@@ -82,7 +82,7 @@ func (l *Log) Apply(index uint64, at time.Time, results []fsm.Result) {
 		e.Reason = l.reasons.observe(key, &e)
 		if key.Kind == keys.Tenant && newTenants {
 			l.tenants.open.add(&e)
-		} else if key.Kind != keys.Tenant && newOthers {
+		} else if key.Kind != keys.Tenant && newOthers && !key.IsReport() {
 			l.others.open.add(&e)
 		}
 	}

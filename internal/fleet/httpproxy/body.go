@@ -6,6 +6,7 @@ import (
 	"io"
 	"mime"
 	"mime/multipart"
+	"net"
 	"net/http"
 	"reflect"
 	"slices"
@@ -153,6 +154,9 @@ func bodyError(err error) error {
 	status := http.StatusBadRequest
 	if tooLarge := new(*http.MaxBytesError); errors.As(err, tooLarge) {
 		status = http.StatusRequestEntityTooLarge
+	}
+	if network := (*net.OpError)(nil); errors.As(err, &network) {
+		err = network.Err // without the addresses
 	}
 	return &StatusError{status, "cannot read the request body: " + err.Error()}
 }

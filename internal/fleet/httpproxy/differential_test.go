@@ -337,7 +337,7 @@ func compare(t *testing.T, mode string, all map[string]scenario) {
 	check := func(when string, at *replica, name string) {
 		got := all[name].observe(s, at, name)
 		spent := all[name].once || mode == "opaque transport" && name == "large-chunked"
-		want := direct[name]
+		got, want := errorID.ReplaceAllString(got, ""), errorID.ReplaceAllString(direct[name], "")
 		if mode == "HTTP/2 hop" && all[name].want == "500" { // an error response may become chunked
 			got, want = contentLength.ReplaceAllString(got, ""), contentLength.ReplaceAllString(want, "")
 		}
@@ -410,3 +410,5 @@ func TestVisibleHopIsAnError(t *testing.T) {
 		})
 	}
 }
+
+var errorID = regexp.MustCompile(`error ID \w+`)

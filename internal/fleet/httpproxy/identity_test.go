@@ -62,7 +62,7 @@ func TestAddressReused(t *testing.T) {
 					other.handshake, other.routes = s.handshake, routes
 					other.own(other.joinAt("owner", owner.addr))
 				}
-				s.want(s.send("DELETE", entry.url(), "", "Authorization", "secret"), "503", "did not prove its identity")
+				s.want(s.send("DELETE", entry.url(), "", "Authorization", "secret"), "503", "not applied")
 				if n := executed.Load(); n > 0 {
 					t.Errorf("the stranger ran %d requests", n)
 				}

@@ -167,6 +167,9 @@ func (a *Response) leaveConn() {
 // Header returns the response's header.
 func (a *Response) Header() http.Header { return a.inner.Header() }
 
+// Status returns the status that the handler has set, or 0.
+func (a *Response) Status() int { return a.status }
+
 // WriteHeader keeps the status.
 func (a *Response) WriteHeader(status int) {
 	if status < 200 { // its header leaves immediately

@@ -34,6 +34,7 @@ const (
 	Trial       Kind = "trial"
 	Probation   Kind = "probation"
 	Store       Kind = "store" // see durable.Store.Bind
+	Order       Kind = "order"
 )
 
 // traits says how nodes treat a kind. Prune spares every kind in the table.
@@ -65,6 +66,7 @@ var kinds = map[Kind]traits{
 	Opened:      {reserve: true, message: true},
 	Trial:       {reserve: true, message: true},
 	Probation:   {reserve: true, message: true},
+	Order:       {reserve: true, message: true},
 }
 
 // A Key is any key of the cluster, split as FLEET/KIND/REST.

@@ -81,6 +81,8 @@ const (
 	// confirmAfter is how long a failure must stay unresolved to become a problem.
 	confirmAfter = 3 * time.Second
 	defaultLasts = 5 * time.Minute
+	// remembered is how long a resolved failure remains the tenant's last error.
+	remembered = time.Hour
 	// causeEvery limits how often a problem's cause, and with it its key, changes.
 	causeEvery = 30 * time.Second
 	// maxFailures limits the memory, because clients may choose the tenants' names.
@@ -181,7 +183,10 @@ func (f *Failures) Problems() (problems []Problem) {
 	defer f.mu.Unlock()
 	crowded := len(f.streaks) > maxFailures/2
 	maps.DeleteFunc(f.streaks, func(_ subject, s *streak) bool {
-		return now.Sub(s.last) > cmp.Or(s.Lasts, defaultLasts) || crowded && s.count <= s.Tolerated
+		if now.Sub(s.last) > cmp.Or(s.Lasts, defaultLasts) {
+			s.count = 0
+		}
+		return s.count == 0 && now.Sub(s.last) > remembered || crowded && s.count <= s.Tolerated
 	})
 	for _, s := range f.streaks {
 		if s.count <= s.Tolerated || now.Sub(s.first) < confirmAfter {

@@ -106,8 +106,10 @@ func (s *Tenants[T]) openNow(r *record[T], lease *holder.Lease, t, admitted *tur
 	free()
 	if !returned || late && call.Err == nil {
 		s.Metrics.Opened(p.took, errSlow)
+		s.Opened(r.name, p.took, errSlow)
 		return s.abandonOpen(r, p, call)
 	}
+	s.Opened(r.name, p.took, call.Err)
 	if err = call.Err; !errors.Is(err, tenanterr.ErrNoTenant) || s.MayBeListed != nil {
 		s.Metrics.Opened(p.took, err)
 	}

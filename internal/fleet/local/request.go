@@ -154,3 +154,10 @@ func (c *Request[T]) MarkStream() {
 	c.Slot.Release()
 	c.tenancy.requests.noteSent(&c.request, true)
 }
+
+// IsStream reports whether the request was marked as a stream.
+func (c *Request[T]) IsStream() bool {
+	c.tenancy.requests.mu.Lock()
+	defer c.tenancy.requests.mu.Unlock()
+	return !c.sent.IsZero()
+}

@@ -52,6 +52,7 @@ type Config[T any] struct {
 	Leaving context.Context // cancelled when the replica begins to leave
 	Metrics *stats.Fleet
 	Logger  hclog.Logger
+	Opened  func(tenant string, took time.Duration, err error) // after each call of Open
 
 	OpenTimeout, MoveTime time.Duration
 	MaxOpening            int

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"slices"
 	"time"
+
+	"example.com/tenure/internal/fleet/load"
 )
 
 // A Status is the internal form of fleet.Status, for packages that must not link
@@ -20,6 +22,8 @@ type Status struct {
 	Quarantined []Quarantined
 	// OnDemand says that tenants sleep when idle. Tenants then counts the awake ones.
 	OnDemand bool
+
+	Problems []Problem // the most urgent first
 }
 
 // A Quarantined is a tenant that was being opened when replicas crashed.
@@ -47,6 +51,10 @@ type Replica struct {
 	Full      bool   // it has MaxOpen busy tenants
 	Evictions uint64 // tenants closed to free a slot
 	Refusals  uint64 // requests that got ErrFull
+
+	Reports bool // it publishes its load and its problems, and follows orders
+	Series  load.Series
+	Busiest []load.Tenant
 }
 
 // A Move is a tenant on its way from one replica to another.
@@ -79,6 +87,7 @@ func (t *Table) Status() Status {
 		s.Replicas = append(s.Replicas, Replica{
 			Member: p.Member, Owner: p.Owner, Tenants: len(p.Tenants), Plans: p == t.planner, Cordoned: cordoned, Dead: !p.Runs(),
 			Unreachable: t.unreachable[p.Owner], WrongMode: p.Runs() && t.WrongMode(p), MaxOpen: p.MaxOpen, Full: p.Full, Evictions: p.evictions, Refusals: p.refusals,
+			Reports: p.Attrs.Has(AttrReports),
 		})
 	}
 	for n := range t.tenants.all() {
@@ -102,6 +111,7 @@ func (t *Table) Status() Status {
 		s.Cordons = append(s.Cordons, replica)
 	}
 	s.Quarantined = t.Quarantined(time.Now())
+	t.addReports(&s)
 	slices.Sort(s.Cordons)
 	slices.SortFunc(s.Replicas, func(a, b Replica) int {
 		return cmp.Or(cmp.Compare(a.Replica, b.Replica), cmp.Compare(a.Owner, b.Owner))

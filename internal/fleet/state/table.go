@@ -37,6 +37,7 @@ type Table struct {
 	trials         trialsByTenant
 	probations     trialsByTenant
 	cohorts        map[cohort]int // sizes
+	messages       messages
 	reports        map[report]struct{}
 	unreachable    map[string]bool // by owner
 }
@@ -183,6 +184,9 @@ func (t *Table) Put(r tenure.Record, now time.Time) *Tenant {
 		t.putReport(rest, r, now)
 	case keys.Counts:
 		t.putCounts(rest, r)
+		t.putMessage(key, r)
+	case keys.Order:
+		t.putMessage(key, r)
 	case keys.Cordon:
 		note(t.cordons, rest, r)
 		t.MembersChanged = now

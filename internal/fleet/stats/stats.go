@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"example.com/tenure/internal/exposition"
+	"example.com/tenure/internal/fleet/load"
 )
 
 // Fleet holds a replica's counters. The zero value is ready for concurrent use.
@@ -18,10 +19,27 @@ type Fleet struct {
 	openTime, moveTime, waitTime                exposition.Histogram
 	openFailures, wakes, deletions, forwards    atomic.Uint64
 	moves, evictions, refusals, forwardFailures byReason
+
+	requestTime             exposition.Histogram
+	requests, requestErrors atomic.Uint64
 }
 
 // Gauges are the values that a replica computes from its current state.
-type Gauges struct{ Open, Unserved, Quarantined, Unreachable int }
+type Gauges struct {
+	Open, Unserved, Quarantined, Unreachable int
+	Problems                                 map[load.Kind]int
+}
+
+// Request records a request that has ended. A negative duration is not measured.
+func (f *Fleet) Request(d time.Duration, failed bool) {
+	f.requests.Add(1)
+	if failed {
+		f.requestErrors.Add(1)
+	}
+	if d >= 0 {
+		f.requestTime.Observe(d)
+	}
+}
 
 // Opened records a call of Open that took d and returned err.
 func (f *Fleet) Opened(d time.Duration, err error) {
@@ -49,7 +67,7 @@ func (f *Fleet) Woke() { f.wakes.Add(1) }
 // Evicted records that a tenant was put to sleep: "idle" or "capacity".
 func (f *Fleet) Evicted(reason string) { f.evictions.add(reason) }
 
-// Refused records that a tenant was not woken: "full" or "unknown".
+// Refused records that a request was refused: "busy", "full", "overloaded" or "unknown".
 func (f *Fleet) Refused(reason string) { f.refusals.add(reason) }
 
 // Deleted records that a tenant was deleted.
@@ -68,6 +86,12 @@ func (f *Fleet) Write(w io.Writer, name string, g Gauges) error {
 	out.Gauge("tenure_fleet_tenants_unserved", "Tenants of the whole fleet that no replica serves.", float64(g.Unserved), "fleet", name)
 	out.Gauge("tenure_fleet_tenants_quarantined", "Tenants of the whole fleet that are quarantined for crashing replicas.", float64(g.Quarantined), "fleet", name)
 	out.Gauge("tenure_fleet_replicas_unreachable", "Replicas of the whole fleet that their peers cannot reach.", float64(g.Unreachable), "fleet", name)
+	for _, kind := range load.Kinds {
+		out.Gauge("tenure_fleet_problems", "Problems of the whole fleet that 'tenure fleet' lists, by kind: store, placement, open, hung or request. Each replica lists up to six of a kind.", float64(g.Problems[kind]), "fleet", name, "kind", string(kind))
+	}
+	out.Counter("tenure_fleet_requests_total", "Requests that this replica ran or refused. A forwarded request counts at the owner.", f.requests.Load(), "fleet", name)
+	out.Counter("tenure_fleet_request_errors_total", "Requests that failed through no fault of the client.", f.requestErrors.Load(), "fleet", name)
+	out.Histogram("tenure_fleet_request_seconds", "Duration of requests other than streams, including the wait for the tenant.", &f.requestTime, "fleet", name)
 	out.Histogram("tenure_fleet_open_seconds", "Duration of calls of Open.", &f.openTime, "fleet", name)
 	out.Counter("tenure_fleet_open_failures_total", "Calls of Open that failed.", f.openFailures.Load(), "fleet", name)
 	for _, c := range f.moves.counts("balance", "cordoned", "failover", "leaving", "unreachable") {
@@ -83,8 +107,8 @@ func (f *Fleet) Write(w io.Writer, name string, g Gauges) error {
 	for _, c := range f.evictions.counts("capacity", "idle") {
 		out.Counter("tenure_fleet_evictions_total", "On-demand tenants that were put to sleep, by reason: idle or capacity.", c.count, "fleet", name, "reason", c.reason)
 	}
-	for _, c := range f.refusals.counts("full", "unknown") {
-		out.Counter("tenure_fleet_refusals_total", "Refusals to wake an on-demand tenant, by reason: full or unknown (no such tenant).", c.count, "fleet", name, "reason", c.reason)
+	for _, c := range f.refusals.counts("busy", "full", "overloaded", "unknown") {
+		out.Counter("tenure_fleet_refusals_total", "Requests that were refused, by reason: busy (MaxRunning), full, overloaded (too many tenants wait to open) or unknown (no such tenant).", c.count, "fleet", name, "reason", c.reason)
 	}
 	out.Counter("tenure_fleet_deletions_total", "Tenants that this replica deleted.", f.deletions.Load(), "fleet", name)
 	_, err := out.WriteTo(w)

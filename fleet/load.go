@@ -1,0 +1,258 @@
+package fleet
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"runtime"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"example.com/tenure"
+	"example.com/tenure/internal/fleet/load"
+	"example.com/tenure/internal/fleet/local"
+	"example.com/tenure/internal/fleet/state"
+	"example.com/tenure/internal/fleet/task"
+)
+
+// DefaultHungAfter is the default of Config.HungAfter.
+const DefaultHungAfter = 20 * time.Second
+
+const (
+	// surveyEvery is how often a replica looks for problems and publishes them.
+	surveyEvery = 5 * time.Second
+	// checkEvery is the pause between two calls of Config.Check, and the time limit of each.
+	checkEvery = 10 * time.Second
+	// failedRequestLasts is how long a tenant whose requests failed stays a problem without
+	// another request.
+	failedRequestLasts = 2 * time.Minute
+)
+
+// A monitor measures a replica's requests and failures, and publishes them as keys.
+//
+// To report a new kind of tenant problem, add a load.Kind, and call failures.Add for each
+// failure and failures.Resolve for each success. The status, the page, the CLI, the metric
+// and the alert then show it.
+type monitor[T any] struct {
+	f        *Fleet[T]
+	meter    load.Meter
+	failures load.Failures
+	errorIDs errorIDs
+	store    atomic.Pointer[load.Problem] // nil while Config.Check succeeds
+	ordered  chan struct{}                // holds a token if an operator's order may be new
+}
+
+func (f *Fleet[T]) initMonitor() {
+	f.monitor = &monitor[T]{f: f, ordered: make(chan struct{}, 1)}
+	f.attrs.Set(state.AttrReports, "1")
+}
+
+// start starts the monitor of a replica. A gateway has no holder, and publishes nothing.
+func (m *monitor[T]) start() {
+	m.f.work.Go(m.publish)
+	if m.f.cfg.Check != nil {
+		m.f.work.Go(m.checkStore)
+	}
+}
+
+// served records a request that has run here. failure is nil unless the service is at fault.
+func (m *monitor[T]) served(ctx context.Context, q *local.Query, began time.Time, stream bool, failure error) {
+	took := time.Since(began)
+	if stream {
+		took = -1
+	}
+	switch {
+	case failure == nil:
+		m.failures.Resolve(load.Request, q.Tenant, q.Route)
+	case errors.Is(ctx.Err(), context.Canceled), errors.Is(failure, ErrNoTenant), stream && interrupted(failure):
+		failure = nil
+	case !interrupted(failure):
+		f := load.Failure{Kind: load.Request, Tenant: q.Tenant, Route: q.Route, Err: failure, Lasts: failedRequestLasts}
+		if !again(failure) {
+			f.Tolerated = 2 // one client's bad request can cause a 500
+		}
+		m.failures.Add(f)
+	}
+	m.count(q.Tenant, took, failure != nil)
+}
+
+// interrupted reports whether a request failed only because its tenant left this replica.
+func interrupted(err error) bool {
+	return errors.Is(err, local.ErrMoved) || errors.Is(err, tenure.ErrFenced) || errors.Is(err, ErrClosed)
+}
+
+// refused records a request that has not run, unless another replica is to serve it or
+// its tenant does not exist.
+func (m *monitor[T]) refused(tenant string, began time.Time, err error) {
+	if errors.Is(err, tenure.ErrUnavailable) && !errors.Is(err, ErrClosed) {
+		m.count(tenant, time.Since(began), true)
+	}
+}
+
+func (m *monitor[T]) count(tenant string, took time.Duration, failed bool) {
+	m.meter.Record(tenant, took, failed)
+	m.f.metrics.Request(took, failed)
+}
+
+// failure returns why a call that has run counts as failed, or nil.
+func (c Call[T]) failure(err error) error {
+	if err == nil && c.status != nil && *c.status >= http.StatusInternalServerError {
+		return fmt.Errorf("the handler responded with status %d", *c.status)
+	}
+	return err
+}
+
+// unavailability is failure for [Fleet.Do], whose other errors can be ordinary results.
+func unavailability(err error) error {
+	if err == nil || !again(err) {
+		return nil
+	}
+	return err
+}
+
+// opened records the result of a call of Open.
+func (m *monitor[T]) opened(tenant string, took time.Duration, err error) {
+	if err == nil || errors.Is(err, ErrNoTenant) && m.f.cfg.Tenants.list == nil {
+		m.failures.Resolve(load.Open, tenant, "")
+	} else if m.f.life.Err() == nil {
+		m.failures.Add(load.Failure{Kind: load.Open, Tenant: tenant, Err: err, Took: took})
+	}
+}
+
+// publish keeps this replica's reports up to date until the fleet is closed.
+func (m *monitor[T]) publish() {
+	f, prefix := m.f, m.f.keys.Reports(m.f.me)
+	survey, rotate := time.NewTicker(surveyEvery), time.NewTicker(load.Interval)
+	defer survey.Stop()
+	defer rotate.Stop()
+	var signs task.Signs
+	var loadKeys, problemKeys []string
+	var problems []load.Problem
+	var replies map[string]string
+	for seq := uint64(1); ; seq++ {
+		select {
+		case <-f.life.Done():
+			return
+		case <-m.ordered:
+		case <-rotate.C:
+			series, busiest := m.meter.Rotate()
+			if loadKeys = nil; len(series) > 0 {
+				loadKeys = append(loadKeys, load.Report{Seq: seq, Series: series}.Key(prefix))
+			}
+			if len(busiest) > 0 {
+				loadKeys = append(loadKeys, load.Report{Seq: seq, Busiest: busiest}.Key(prefix))
+			}
+		case <-survey.C:
+			problems, problemKeys = m.survey(problems), nil
+			for _, p := range problems {
+				problemKeys = append(problemKeys, load.Report{Problem: &p}.Key(prefix))
+			}
+		}
+		keys := slices.Concat(loadKeys, problemKeys)
+		replies = m.followOrders(replies)
+		for _, key := range replies {
+			keys = append(keys, key)
+		}
+		signs.Set(f.life, f.work, f.holder, keys)
+	}
+}
+
+// survey returns the problems to publish, and logs those that are not among the known ones.
+func (m *monitor[T]) survey(known []load.Problem) []load.Problem {
+	m.resolveMoved()
+	problems := append(m.failures.Problems(), m.hung()...)
+	if p := m.store.Load(); p != nil {
+		problems = append(problems, *p)
+	}
+	problems = load.Shortlist(problems)
+	for _, p := range problems {
+		if !slices.ContainsFunc(known, func(k load.Problem) bool { return k.Kind == p.Kind && k.Tenant == p.Tenant }) {
+			m.f.cfg.Logger.Warn("a problem needs attention", "kind", p.Kind, "tenant", p.Tenant, "cause", p.Cause)
+		}
+	}
+	return problems
+}
+
+// resolveMoved resolves the failures of tenants that were retired, or that another replica
+// has held for longer than it would take to fail in the same way.
+func (m *monitor[T]) resolveMoved() {
+	failures := append(m.failures.Unresolved(load.Open), m.failures.Unresolved(load.Request)...)
+	m.f.mu.Lock()
+	defer m.f.mu.Unlock()
+	for _, failure := range failures {
+		t := m.f.table.Lookup(failure.Tenant)
+		if t != nil && (t.Retired || t.Served() && t.Owner.Owner != m.f.me && time.Since(t.Since) > 2*failure.Took+time.Second) {
+			m.failures.Resolve(failure.Kind, failure.Tenant, failure.Route)
+		}
+	}
+}
+
+// hung returns the tenants with a request or a callback that does not return.
+func (m *monitor[T]) hung() (problems []load.Problem) {
+	f, seen := m.f, 0
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for info := range f.tenants.All() {
+		if p, ok := hangOf(info, cmp.Or(f.cfg.HungAfter, DefaultHungAfter)); ok {
+			problems = append(problems, p)
+		}
+		if seen++; seen%1024 == 0 { // every request needs the lock
+			f.mu.Unlock()
+			runtime.Gosched()
+			f.mu.Lock()
+		}
+	}
+	return problems
+}
+
+// hangOf describes a tenant's hang. The text has no duration, because it is part of a key.
+func hangOf(info local.Info, limit time.Duration) (load.Problem, bool) {
+	overdue := func(since time.Time) bool {
+		return info.Phase == local.Stuck || limit > 0 && time.Since(since) >= limit
+	}
+	hang := func(since time.Time, cause string) (load.Problem, bool) {
+		return load.Problem{Kind: load.Hung, Tenant: info.Tenant, Since: since.Unix(), Cause: load.Cause(errors.New(cause))}, true
+	}
+	for _, r := range slices.Backward(info.Running) {
+		if (!r.Stream || info.Phase == local.Stuck) && overdue(r.Began) {
+			return hang(r.Began, cmp.Or(r.Route, "a call")+" has not returned")
+		}
+	}
+	switch info.Phase {
+	case local.Opening, local.Closing, local.Erasing:
+		if overdue(info.Since) {
+			return hang(info.Since, "it is still "+info.Phase.String())
+		}
+	case local.Stuck:
+		return hang(info.Since, "Open or Close has not returned")
+	}
+	return load.Problem{}, false
+}
+
+// checkStore calls Config.Check until the fleet is closed. Calls never overlap.
+func (m *monitor[T]) checkStore() {
+	f := m.f
+	note := func(err error) {
+		switch before := m.store.Load(); {
+		case err == nil:
+			m.store.Store(nil)
+		case before == nil:
+			m.store.Store(&load.Problem{Kind: load.Store, Since: time.Now().Unix(), Cause: load.Cause(err)})
+		default:
+			m.store.Store(&load.Problem{Kind: load.Store, Since: before.Since, Cause: load.Cause(err)})
+		}
+	}
+	for ; f.life.Err() == nil; task.Sleep(f.life, checkEvery) {
+		ctx, cancel := context.WithTimeout(f.life, checkEvery)
+		call := f.work.Call("Check", func() error { return f.cfg.Check(ctx) })
+		if !call.Wait(ctx, time.Second) {
+			note(fmt.Errorf("the health check has not returned within %v", checkEvery))
+			<-call.Returned
+		}
+		cancel()
+		note(call.Err)
+	}
+}
