@@ -12,7 +12,9 @@ package tenuregrpc
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -24,6 +26,7 @@ import (
 	"example.com/tenure"
 	"example.com/tenure/fleet"
 	"example.com/tenure/holder"
+	"example.com/tenure/internal/fleet/local"
 )
 
 // NotExecutedKey is a trailer of a failed call that is known not to have run.
@@ -105,7 +108,7 @@ func (r *Router[T]) Unary(ctx context.Context, req any, info *grpc.UnaryServerIn
 		Delete: deletes,
 		Serve: func(ctx context.Context, t T, _ *holder.Lease) (err error) {
 			response, err = handler(context.WithValue(ctx, r, &t), req)
-			return err
+			return c.handled(err)
 		},
 		Forward: func(_ context.Context, to fleet.Hop) (fleet.Outcome, error) {
 			_, output := messageTypes(c.method)
@@ -126,8 +129,8 @@ func (r *Router[T]) Unary(ctx context.Context, req any, info *grpc.UnaryServerIn
 	return response, nil
 }
 
-// Stream is a [grpc.StreamServerInterceptor]. It checks the lease before each
-// message that the handler sends.
+// Stream is a [grpc.StreamServerInterceptor]. It calls the fleet's Sync and checks the
+// lease before each message that the handler sends.
 func (r *Router[T]) Stream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
 	if r.skips(info.FullMethod) {
 		return handler(srv, ss)
@@ -139,10 +142,12 @@ func (r *Router[T]) Stream(srv any, ss grpc.ServerStream, info *grpc.StreamServe
 		return err
 	}
 	return r.route(c, fleet.Call[T]{
-		Serve: func(ctx context.Context, t T, lease *holder.Lease) error {
+		Serve: func(ctx context.Context, t T, _ *holder.Lease) error {
 			in.stopKeeping()
-			gated := &gatedStream{ServerStream: ss, ctx: context.WithValue(ctx, r, &t), lease: lease, in: in}
-			return gated.result(handler(srv, gated))
+			gate := local.GateOf(ctx)
+			defer time.AfterFunc(longLived, gate.MarkStream).Stop()
+			gated := &gatedStream{ServerStream: ss, ctx: context.WithValue(ctx, r, &t), gate: gate, streams: info.IsServerStream, in: in}
+			return c.handled(gated.result(handler(srv, gated)))
 		},
 		Forward: func(_ context.Context, to fleet.Hop) (fleet.Outcome, error) {
 			return c.forwardStream(r.fleet.Drained(), to, ss, in)
@@ -165,7 +170,31 @@ type call struct {
 	method, tenant string
 	forwarded      bool
 	pool           *pool
+	refusal        error // see handled
 }
+
+// handled returns a handler's error as the fleet should count it. A status that blames the
+// client is an ordinary result, so it is kept aside until the gate has passed.
+func (c *call) handled(err error) error {
+	if s, ok := err.(interface{ GRPCStatus() *status.Status }); ok && errors.Unwrap(err) == nil &&
+		!slices.Contains(serverFaults, s.GRPCStatus().Code()) {
+		c.refusal = err
+		return nil
+	}
+	return err
+}
+
+var serverFaults = []codes.Code{codes.Unknown, codes.Internal, codes.Unavailable, codes.DataLoss, codes.DeadlineExceeded, codes.Canceled}
+
+// A hiddenError shows the client only a status. Interceptors can still match its cause.
+type hiddenError struct {
+	status *status.Status
+	cause  error
+}
+
+func (e *hiddenError) Error() string              { return e.status.Err().Error() }
+func (e *hiddenError) GRPCStatus() *status.Status { return e.status }
+func (e *hiddenError) Unwrap() error              { return e.cause }
 
 func (r *Router[T]) begin(ctx context.Context, method string, request func() (proto.Message, error)) (c *call, err error) {
 	c = &call{ctx: ctx, method: method, forwarded: r.Forwarded(ctx), pool: &r.pool}
@@ -188,24 +217,34 @@ func (r *Router[T]) route(c *call, routed fleet.Call[T]) error {
 		routed.Forward = nil
 	}
 	outcome, err := r.fleet.Route(c.ctx, routed)
+	// The sender's view of the tenant may be newer or older than this replica's.
+	declined := outcome == fleet.NotExecuted && c.forwarded && (!errors.Is(err, tenure.ErrUnavailable) || errors.Is(err, fleet.ErrClosed))
 	if outcome == fleet.NotExecuted {
 		key := NotExecutedKey
-		// The sender's view of the tenant may be newer or older than this replica's.
-		if c.forwarded && (!errors.Is(err, tenure.ErrUnavailable) || errors.Is(err, fleet.ErrClosed)) {
+		if declined {
 			key = keyDeclined
 			_ = grpc.SetHeader(c.ctx, metadata.Pairs(key, "1")) // so that an interceptor's header is not relayed
 		}
 		_ = grpc.SetTrailer(c.ctx, metadata.Pairs(key, "1")) // fails only if the client has gone
 	}
-	switch {
-	case errors.Is(err, fleet.ErrNoTenant):
-		return status.Error(codes.NotFound, err.Error())
+	code := codes.Unavailable
+	switch _, isStatus := status.FromError(err); {
+	case err == nil:
+		return c.refusal
+	case errors.Is(err, fleet.ErrNoTenant) && outcome == fleet.NotExecuted:
+		code = codes.NotFound
+	case errors.Is(err, fleet.ErrNoTenant) && !errors.Is(err, tenure.ErrFenced): // a former owner cannot know
+		return status.Error(codes.NotFound, fleet.ErrNoTenant.Error())
 	case routed.Delete && errors.Is(err, errors.ErrUnsupported):
-		return status.Error(codes.Unimplemented, err.Error())
-	case outcome == fleet.Done:
+		return status.Error(codes.Unimplemented, "deletion is unsupported: the fleet needs OnDemand and Erase")
+	case outcome == fleet.Done && isStatus:
 		return err
 	case c.ctx.Err() != nil:
 		return status.FromContextError(c.ctx.Err()).Err()
+	case declined:
+		return status.Error(code, "another replica serves the tenant")
+	case outcome == fleet.Done:
+		return &hiddenError{status.New(status.FromContextError(err).Code(), r.fleet.ErrorText(c.tenant, c.method, outcome, err)), err}
 	}
-	return status.Error(codes.Unavailable, err.Error())
+	return status.Error(code, r.fleet.ErrorText(c.tenant, c.method, outcome, err))
 }

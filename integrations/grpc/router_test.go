@@ -24,6 +24,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"example.com/tenure"
 	"example.com/tenure/auth"
 	"example.com/tenure/fleet"
 	"example.com/tenure/holder"
@@ -162,7 +163,7 @@ func TestAddressReused(t *testing.T) {
 	owner.server.Stop()
 	other.joinAt("owner", owner.addr)
 	_, err := entry.client.UnaryCall(s.as("ann"), &pb.SimpleRequest{})
-	if !strings.Contains(fmt.Sprint(err), "did not prove its identity") || other.executed.Load() > 0 {
+	if !strings.Contains(fmt.Sprint(err), "not applied") || other.executed.Load() > 0 {
 		t.Errorf("got %v, and the other fleet ran %d calls", err, other.executed.Load())
 	}
 }
@@ -275,6 +276,43 @@ func TestFindingTheTenant(t *testing.T) {
 		name, err := tenuregrpc.Field(field)(t.Context(), func() (proto.Message, error) { return &pb.SimpleResponse{Username: "ann"}, nil })
 		if s.wantCode(field, err, want); err == nil && name != "ann" {
 			t.Errorf("got tenant %q", name)
+		}
+	}
+}
+
+func TestFailuresAreHiddenFromClients(t *testing.T) {
+	cause := fmt.Errorf("open /srv/secret: %w", os.ErrPermission)
+	for _, c := range []struct {
+		handler, sync error
+		want          codes.Code
+	}{
+		{cause, nil, codes.Unknown},
+		{&tenure.UnavailableError{Err: cause}, nil, codes.Unavailable},
+		{nil, cause, codes.Unavailable},
+		{status.Error(codes.AlreadyExists, "secret"), cause, codes.Unavailable}, // an error can reveal state too
+	} {
+		s := newService(t)
+		var failing atomic.Bool
+		s.configure = func(cfg *fleet.Config[*holder.Lease]) {
+			cfg.Sync = func(*holder.Lease, context.Context) error {
+				if failing.Load() {
+					return c.sync
+				}
+				return nil
+			}
+		}
+		s.work = func(context.Context, *holder.Lease) error { return c.handler }
+		_, entry := s.start()
+		failing.Store(true)
+		for kind, call := range kinds {
+			got, err := call(s.as("ann"), entry.client)
+			s.wantCode(kind, err, c.want)
+			if text := fmt.Sprint(err); strings.Contains(text, "secret") || !strings.Contains(text, "error ID") {
+				t.Errorf("%s: the client got %v", kind, err)
+			}
+			if c.sync != nil && got != "" && got != "0" {
+				t.Errorf("%s: the client got %q, which was not synced", kind, got)
+			}
 		}
 	}
 }

@@ -9,17 +9,24 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
+
+	"example.com/tenure/internal/fleet/local"
 )
 
 // sendGrace is how long a send may block after its context is cancelled.
 const sendGrace = 250 * time.Millisecond
 
-// A gatedStream sends only while the lease is held. A client that stalls cannot block
-// the handler once its context is cancelled.
+// longLived is when a streaming call that has sent nothing stops counting as an ordinary
+// request, which would delay a move and be reported as hung.
+const longLived = 5 * time.Second
+
+// A gatedStream sends only what is synced, and only while the lease is held. A client that
+// stalls cannot block the handler once its context is cancelled.
 type gatedStream struct {
 	grpc.ServerStream
 	ctx     context.Context
-	lease   interface{ AssertHeld() error }
+	gate    local.Gate
+	streams bool // the response has any number of messages
 	in      *inbox
 	dropped atomic.Pointer[error] // why a message was not sent
 }
@@ -27,7 +34,7 @@ type gatedStream struct {
 func (s *gatedStream) Context() context.Context { return s.ctx }
 
 func (s *gatedStream) SendHeader(md metadata.MD) error {
-	if err := s.lease.AssertHeld(); err != nil {
+	if err := s.gate.AssertHeld(); err != nil {
 		return err
 	}
 	return s.ServerStream.SendHeader(md)
@@ -39,7 +46,10 @@ func (s *gatedStream) SendMsg(v any) error {
 	if dropped := s.dropped.Load(); dropped != nil {
 		return *dropped
 	}
-	err := s.lease.AssertHeld()
+	if s.streams {
+		s.gate.MarkStream()
+	}
+	err := s.gate.AssertHeld()
 	if err == nil {
 		err = send(s.ctx, s.ServerStream, v)
 	}
