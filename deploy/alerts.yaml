@@ -86,13 +86,48 @@ groups:
           todo: "Check the nodes' latency and the holder's CPU usage, or increase the TTL."
   - name: tenure-fleet
     rules:
+      # Replicas have already confirmed these problems, and keep them between requests.
+      - alert: TenureFleetTenantsFailing
+        expr: max by (job, fleet, kind) (tenure_fleet_problems{kind!~"store|placement"}) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Tenants of {{ $labels.fleet }} have a problem of kind {{ $labels.kind }}"
+          todo: "'tenure fleet {{ $labels.fleet }}' lists them with the cause. See docs/operations/troubleshooting.md."
+      - alert: TenureFleetStoreFailing
+        expr: max by (job, fleet) (tenure_fleet_problems{kind="store"}) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "The store of {{ $labels.fleet }} is failing"
+          todo: "'tenure fleet {{ $labels.fleet }}' shows the cause. Repair the store; tenants reopen automatically."
+      - alert: TenureFleetNoReplicaAccepts
+        expr: max by (job, fleet) (tenure_fleet_problems{kind="placement"}) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "No replica of {{ $labels.fleet }} accepts tenants"
+          todo: "Run 'tenure fleet {{ $labels.fleet }} uncordon REPLICA', or start another replica."
+      - alert: TenureFleetOpensFailing
+        expr: sum by (job, fleet) (increase(tenure_fleet_open_failures_total[2m])) > 0
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: "Tenants of {{ $labels.fleet }} keep failing to open"
+          todo: "If 'tenure fleet' lists no tenant, other replicas open them: check the log of the replica whose counter rises."
+      - alert: TenureFleetRequestsFailing
+        expr: |
+          sum by (job, fleet) (rate(tenure_fleet_request_errors_total[2m]))
+          / sum by (job, fleet) (rate(tenure_fleet_requests_total[2m])) > 0.05
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the requests to {{ $labels.fleet }} fail"
+          todo: "'tenure fleet {{ $labels.fleet }}' shows the errors of each replica and of the busiest tenants."
       - alert: TenureFleetTenantsUnserved
         expr: max by (job, fleet) (tenure_fleet_tenants_unserved) > 0
         for: 2m
         labels: {severity: critical}
         annotations:
           summary: "No replica serves {{ $value }} tenants of {{ $labels.fleet }}"
-          todo: "'tenure fleet' lists them. Check the replicas' logs for errors from Open."
+          todo: "'tenure fleet {{ $labels.fleet }}' lists them, with any error from Open."
       - alert: TenureFleetTenantQuarantined
         expr: max by (job, fleet) (max_over_time(tenure_fleet_tenants_quarantined[5m])) > 0
         labels: {severity: warning}
@@ -122,3 +157,19 @@ groups:
         annotations:
           summary: "{{ $labels.fleet }} has no capacity to wake tenants"
           todo: "Add replicas or raise MaxOpen."
+  - name: tenure-store
+    rules:
+      # The gauge stays at 1 for a minute after a single failed call.
+      - alert: TenureStoreFailing
+        expr: tenure_store_failing == 1
+        for: 90s
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot read or write its store"
+          todo: "Its log has the cause. Check the store's availability, free space and credentials."
+      - alert: TenureStoreCheckpointsFailing
+        expr: increase(tenure_store_checkpoint_failures_total[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Checkpoints fail on {{ $labels.instance }}, so logs grow and tenants open more slowly"
+          todo: "Check the store's free space and the service's Snapshot function."

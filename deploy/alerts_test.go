@@ -50,6 +50,8 @@ tenure_holder_resumed_total 0
 tenure_holder_least_ttl_left_ratio 0.6
 tenure_holder_lost_total 0
 tenure_keys 10
+tenure_store_failing 0
+tenure_store_checkpoint_failures_total 0
 tenure_key_quota 100
 tenure_commit_duration_seconds_bucket{le="+Inf"} 1
 tenure_disk_write_duration_seconds_bucket{le="+Inf"} 1
@@ -73,6 +75,13 @@ var troubles = map[string]string{
 	"TenureFleetReplicaUnreachable": `tenure_fleet_replicas_unreachable{fleet="f"} 1`,
 	"TenureFleetForwardingFails":    `tenure_fleet_forward_failures_total{fleet="f",reason="identity"} %d`,
 	"TenureFleetFull":               `tenure_fleet_refusals_total{fleet="f",reason="full"} %d`,
+	"TenureFleetTenantsFailing":     `tenure_fleet_problems{fleet="f",kind="hung"} 1`,
+	"TenureFleetStoreFailing":       `tenure_fleet_problems{fleet="f",kind="store"} 1`,
+	"TenureFleetNoReplicaAccepts":   `tenure_fleet_problems{fleet="f",kind="placement"} 1`,
+	"TenureFleetOpensFailing":       `tenure_fleet_open_failures_total{fleet="f"} %d`,
+	"TenureFleetRequestsFailing":    `tenure_fleet_request_errors_total{fleet="f"} %d`,
+	"TenureStoreFailing":            "tenure_store_failing 1",
+	"TenureStoreCheckpointsFailing": "tenure_store_checkpoint_failures_total %d",
 }
 
 // Each alert fires in a real Prometheus at what it is for, and none does at

@@ -126,3 +126,23 @@ tests:
       - expr: count(ALERTS{alertname="TenureFleetForwardingFails",alertstate="firing"})
         eval_time: 10m
         exp_samples: [{labels: '{}', value: 1}]
+  - name: one client's tenant keeps failing to open
+    interval: 15s
+    input_series:
+      - {series: 'tenure_fleet_problems{job="tenure",instance="a",kind="open"}', values: 0 1x40}
+      - {series: 'tenure_fleet_open_failures_total{job="tenure",instance="a"}', values: 0+1x40}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="TenureFleetTenantsFailing",alertstate="firing"})
+        eval_time: 1m
+        exp_samples: [{labels: '{}', value: 1}]
+      - expr: count(ALERTS{alertname="TenureFleetOpensFailing",alertstate="firing"})
+        eval_time: 5m
+        exp_samples: [{labels: '{}', value: 1}]
+  - name: one Open fails once
+    interval: 15s
+    input_series:
+      - {series: 'tenure_fleet_open_failures_total{job="tenure",instance="a"}', values: 0 1x40}
+    promql_expr_test:
+      - expr: count(max_over_time(ALERTS{alertname="TenureFleetOpensFailing",alertstate="firing"}[10m]))
+        eval_time: 10m
+        exp_samples: []
