@@ -50,7 +50,7 @@ var operations = []operation{
 	{"prune", "Remove free and expired records", "POST /v1/prune", tenure.PruneRequest{Prefix: "job-", DryRun: true}, []any{tenure.PruneResult{}}},
 	{"backup", "Download a backup", "GET /v1/backup", nil, []any{"application/octet-stream"}},
 	{"metrics", "Read Prometheus metrics", "GET /metrics", nil, []any{"text/plain"}},
-	{"page", "Show the status page", "GET /?key=&at=&before=0&prefix=&owner=&fleet=&replica=&cursor=", nil, []any{"text/html"}},
+	{"page", "Show the status page", "GET /?key=&at=&before=0&prefix=&owner=&fleet=&replica=&cursor=&internal=", nil, []any{"text/html"}},
 	{"health", "Check that the process responds", "GET /healthz", nil, []any{Health{}}},
 	{"ready", "Check that the node can serve", "GET /readyz", nil, []any{Health{}}},
 }

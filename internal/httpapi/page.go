@@ -9,13 +9,17 @@ import (
 	"encoding/base64"
 	"fmt"
 	"html/template"
+	"io"
 	"slices"
+	"strings"
 	"time"
 
 	"example.com/tenure"
 	"example.com/tenure/auth"
+	"example.com/tenure/internal/fleet/load"
 	"example.com/tenure/internal/fleet/state"
 	"example.com/tenure/internal/history"
+	"example.com/tenure/internal/input"
 )
 
 //go:embed page.html
@@ -27,7 +31,10 @@ var pageStyle string
 //go:embed page.js
 var pageScript string
 
-var pageTemplate = template.Must(template.New("page").Funcs(template.FuncMap{"name": tenure.Quote, "utc": utc, "problem": replicaProblem}).Parse(pageHTML))
+var pageTemplate = template.Must(template.New("page").Funcs(template.FuncMap{
+	"name": tenure.Quote, "utc": utc, "problem": state.Replica.Problem,
+	"rate": load.Rate, "latency": load.Latency, "minute": load.LastMinute, "first": firstRows[state.Problem],
+}).Parse(pageHTML))
 
 // pagePolicy lets the page load nothing but itself, and talk to its node only.
 var pagePolicy = fmt.Sprintf("default-src 'none'; style-src 'sha256-%s'; script-src 'sha256-%s'; connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'",
@@ -64,6 +71,7 @@ type pageView struct {
 	FleetNote string      // if Fleets is incomplete or old
 
 	Listed  bool
+	Reveal  string // link to the same listing with the keys that it hides
 	Leases  []tenure.View
 	More    string // link to the next page of Leases
 	Changes []history.Event
@@ -80,7 +88,7 @@ func (v *pageView) Overview() bool { return v.Key+v.Prefix+v.Owner+v.Fleet+v.Rep
 
 // page serves the status page.
 func (s *server) page(r *request) (any, error) {
-	values, err := query(r, "key", "at", "before", "prefix", "owner", "fleet", "replica", "cursor")
+	values, err := query(r, "key", "at", "before", "prefix", "owner", "fleet", "replica", "cursor", "internal")
 	if err != nil {
 		return nil, err
 	}
@@ -89,6 +97,12 @@ func (s *server) page(r *request) (any, error) {
 		Key: values.Get("key"), At: values.Get("at"), Prefix: values.Get("prefix"), Owner: values.Get("owner"),
 		Fleet: values.Get("fleet"), Replica: values.Get("replica"),
 	}
+	ctx, cancel := context.WithTimeout(r.Context(), fleetWait+searchTime)
+	defer cancel()
+	if v.Key != "" {
+		v.Key = Unmask(ctx, guardedKeys{localState{s.backend}, r.guard}, v.Key)
+		values.Set("key", v.Key)
+	}
 	v.showFleets(s.fleets.latest(localState{s.backend}), r.guard.Caller)
 	v.summarize(s.backend.Ready(), s.restoreWait())
 	v.Now = time.Now()
@@ -96,8 +110,6 @@ func (s *server) page(r *request) (any, error) {
 	if v.Key != "" {
 		show = s.showKey
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), searchTime)
-	defer cancel()
 	if err := show(ctx, r, values, v); err != nil {
 		v.Problems = append(v.Problems, err.Error())
 	}
@@ -109,7 +121,7 @@ func (s *server) page(r *request) (any, error) {
 	header.Set("Content-Type", "text/html; charset=utf-8")
 	header.Set("Content-Security-Policy", pagePolicy)
 	header.Set("Referrer-Policy", "no-referrer")
-	_, _ = r.writer.Write(text.Bytes()) // fails only if the client is gone
+	_, _ = io.WriteString(r.writer, input.MaskHop(text.String())) // fails only if the client is gone
 	return nil, nil
 }
 
@@ -146,6 +158,34 @@ func (v *pageView) report(level, finding, advice string) {
 	v.Advice = append(v.Advice, advice)
 }
 
+// summarizeFleets reports the problems of the selected tenant, then those of its fleet
+// or of all fleets.
+func (v *pageView) summarizeFleets() {
+	fleets := v.Fleets
+	if v.Detail != nil {
+		fleets = []fleetView{*v.Detail}
+	}
+	for _, f := range fleets {
+		tenant := strings.TrimPrefix(v.Key, f.Fleet+"/t/")
+		for _, p := range f.Problems {
+			if v.Key != "" && p.Tenant == tenant {
+				v.report("bad", "Tenant "+tenure.Quote(tenant)+": "+p.Kind.Describe(),
+					fmt.Sprintf("On %s since %s UTC: %s", strings.Join(p.Replicas, ", "), utc(p.Since), p.Cause))
+			}
+		}
+	}
+	for _, f := range fleets {
+		if f.Attention == "" || len(v.Advice) >= 5 {
+			continue
+		}
+		advice := "State: " + f.Attention + "."
+		if len(f.Problems) > 0 && v.Detail == nil && v.Key == "" { // the other views list the causes
+			advice += " Cause: " + f.Problems[0].Cause
+		}
+		v.report("bad", "Fleet "+tenure.Quote(f.Fleet)+" needs attention", advice)
+	}
+}
+
 // summarize reports the health of the cluster, the worst finding first.
 func (v *pageView) summarize(notReady error, restoreWait time.Duration) {
 	s := &v.Status
@@ -160,11 +200,7 @@ func (v *pageView) summarize(notReady error, restoreWait time.Duration) {
 	if s.KeyQuota > 0 && s.Records >= s.KeyQuota {
 		v.report("bad", "The key quota is reached", "New keys are refused. See 'tenure help prune'.")
 	}
-	for _, f := range v.Fleets {
-		if problem := f.Problem(); problem != "" && len(v.Advice) < 5 {
-			v.report("bad", "Fleet "+tenure.Quote(f.Fleet)+" needs attention", "State: "+problem+".")
-		}
-	}
+	v.summarizeFleets()
 	voters, reachable := 0, 0
 	for _, m := range s.Members {
 		if m.Voter {
@@ -181,6 +217,8 @@ func (v *pageView) summarize(notReady error, restoreWait time.Duration) {
 		v.report("warn", "The cluster is degraded", quorum+" Restart or replace the unreachable nodes.")
 	case spare == 0:
 		v.report("warn", "The cluster has no redundancy", quorum+" Three voters tolerate one failure.")
+	case v.Detail != nil && v.Headline == "":
+		v.report("", "Fleet "+tenure.Quote(v.Fleet)+" is healthy", quorum)
 	default:
 		v.report("", "The cluster is healthy", quorum)
 	}

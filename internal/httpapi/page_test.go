@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
 	"slices"
 	"strings"
 	"testing"
@@ -12,6 +13,7 @@ import (
 
 	"example.com/tenure/internal/fleet/state"
 	"example.com/tenure/internal/history"
+	"example.com/tenure/internal/input"
 )
 
 func wantOnPage(t *testing.T, h http.Handler, path string, texts ...string) {
@@ -78,5 +80,22 @@ func TestTimeline(t *testing.T) {
 	slices.Sort(got)
 	if want := []string{"0+10 a", "10+20 no owner", "30+20 not recorded", "50+20 b", "70+20 a", "90+10 expired"}; !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestPageShowsProblemsAndHidesInternals(t *testing.T) {
+	const member = "notes/m/r1/x?addr=a&hop=ABCDEFGHIJKLMNOPh&reports=1"
+	cfg, _ := populated(member, "notes/t/ann", "jobs/plan/x",
+		`notes/counts/r1/x/{"problem":{"k":"open","t":"<b>&","s":1,"c":"<i>damaged"}}`, `notes/counts/r1/x/{"series":"2AQGKTU="}`)
+	h := NewHandler(cfg)
+	wantOnPage(t, h, "/", "Fleet notes needs attention", "1 failing. Cause: &lt;i&gt;damaged", "jobs/plan/x", `href="?internal=1"`)
+	wantOnPage(t, h, "/?fleet=notes", "fails to open", `/t/%3cb%3e%26">&lt;b&gt;&amp;</a>`, "Requests/s <strong>10<", "<title>40, 0s ago")
+	wantOnPage(t, h, "/?key=%3Cb%3E%26", "Tenant &lt;b&gt;&amp;: fails to open")
+	masked := "/?key=" + url.QueryEscape(input.MaskHop(member))
+	wantOnPage(t, h, masked, "held, ")
+	for path, internals := range map[string]bool{"/": false, "/?owner=r1": false, "/?internal=1": true, "/?prefix=notes/m/": true, masked: true} {
+		if page := ask(h, "GET", path, "").Body.String(); strings.Contains(page, "ABCDEFGH") || strings.Contains(page, "notes/m/r1") != internals {
+			t.Errorf("%s:\n%s", path, page)
+		}
 	}
 }

@@ -2,9 +2,7 @@ package httpapi
 
 import (
 	"context"
-	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -27,11 +25,12 @@ const (
 // A fleetView is a fleet's status with its lists truncated to fleetRows.
 type fleetView struct {
 	state.Status
+	Attention                                      string // see [state.Status.Attention]
 	Running, AllMoves, AllUnserved, AllQuarantined int
 }
 
 func viewOfFleet(s state.Status) fleetView {
-	v := fleetView{Status: s, AllMoves: len(s.Moves), AllUnserved: len(s.Unserved), AllQuarantined: len(s.Quarantined)}
+	v := fleetView{Status: s, Attention: s.Attention(), AllMoves: len(s.Moves), AllUnserved: len(s.Unserved), AllQuarantined: len(s.Quarantined)}
 	v.Moves, v.Unserved, v.Quarantined = firstRows(s.Moves), firstRows(s.Unserved), firstRows(s.Quarantined)
 	for _, r := range s.Replicas {
 		if !r.Dead {
@@ -42,40 +41,6 @@ func viewOfFleet(s state.Status) fleetView {
 }
 
 func firstRows[T any](rows []T) []T { return slices.Clone(rows[:min(len(rows), fleetRows)]) }
-
-// Problem summarizes what needs an operator's attention, or returns "".
-func (v fleetView) Problem() string {
-	var problems []string
-	if v.Running == 0 {
-		problems = append(problems, "no replica is running")
-	}
-	if v.AllUnserved > 0 {
-		problems = append(problems, fmt.Sprintf("%d unserved", v.AllUnserved))
-	}
-	if v.AllQuarantined > 0 {
-		problems = append(problems, fmt.Sprintf("%d quarantined", v.AllQuarantined))
-	}
-	for _, r := range v.Replicas {
-		if problem := replicaProblem(r); problem != "" && v.Running > 0 && len(problems) < 5 {
-			problems = append(problems, r.Replica+" is "+problem)
-		}
-	}
-	return strings.Join(problems, ", ")
-}
-
-func replicaProblem(r state.Replica) string {
-	switch {
-	case r.Dead:
-		return "dead"
-	case r.Unreachable:
-		return "unreachable"
-	case r.WrongMode:
-		return "not in on-demand mode"
-	case r.Full:
-		return "full"
-	}
-	return ""
-}
 
 // A survey is the state of all fleets, regardless of any caller's rights.
 type survey struct {

@@ -4,12 +4,16 @@ import (
 	"cmp"
 	"context"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 
 	"example.com/tenure"
 	"example.com/tenure/auth"
+	"example.com/tenure/internal/fleet/keys"
+	"example.com/tenure/internal/fleet/state"
 	"example.com/tenure/internal/history"
+	"example.com/tenure/internal/input"
 )
 
 const (
@@ -75,6 +79,27 @@ func (s *server) showKey(ctx context.Context, r *request, values url.Values, v *
 	return nil
 }
 
+// hides reports whether a key only coordinates a fleet, and the prefix does not ask for it.
+func (v *pageView) hides(key string) bool {
+	k := keys.Split(key)
+	return k.OfFleet() && k.Kind != keys.Tenant && len(v.Prefix) <= len(k.Fleet)+1 &&
+		slices.ContainsFunc(v.Fleets, func(f fleetView) bool { return f.Fleet == k.Fleet })
+}
+
+// Unmask returns the key that is shown as the given one, whose forwarding secret is
+// masked. It returns any other key unchanged.
+func Unmask(ctx context.Context, records state.Lister, key string) string {
+	if prefix, _, masked := strings.Cut(key, input.HopMask); masked {
+		page, _ := records.List(ctx, tenure.Listing{Prefix: prefix}) // the caller's own request reports a failure
+		for _, v := range page.Views {
+			if input.MaskHop(v.Record.Key) == key {
+				return v.Record.Key
+			}
+		}
+	}
+	return key
+}
+
 // showLeases adds the leases and the recent changes of the cluster, a fleet, a
 // replica or a search.
 func (s *server) showLeases(ctx context.Context, r *request, values url.Values, v *pageView) (err error) {
@@ -91,13 +116,16 @@ func (s *server) showLeases(ctx context.Context, r *request, values url.Values, 
 		return err
 	}
 	keys := guardedKeys{localState{s.backend}, r.guard}
+	hidden := false
 	for range searchPages {
 		page, err := keys.List(ctx, listing)
 		if err != nil {
 			return err
 		}
 		for _, view := range page.Views {
-			if owner == "" || HeldByReplica(view.Record, owner) {
+			if !values.Has("internal") && v.hides(view.Record.Key) {
+				hidden = true
+			} else if owner == "" || HeldByReplica(view.Record, owner) {
 				v.Leases = append(v.Leases, view)
 			}
 		}
@@ -107,6 +135,9 @@ func (s *server) showLeases(ctx context.Context, r *request, values url.Values, 
 	}
 	if len(v.Leases) > pageLeases {
 		v.Leases, listing.Cursor = v.Leases[:pageLeases], v.Leases[pageLeases-1].Record.Key
+	}
+	if hidden {
+		v.Reveal = "?" + strings.TrimPrefix(values.Encode()+"&internal=1", "&")
 	}
 	if v.Listed = true; listing.Cursor != "" {
 		values.Set("cursor", listing.Cursor)
