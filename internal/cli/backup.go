@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -38,10 +39,10 @@ with --data. Use the backup with the highest term, and then the highest index.
 }
 
 func prepareBackup(c *call) action {
-	file := c.operand("FILE", nil)
+	file := c.file()
 	where := c.address()
 	timeout := c.duration("timeout", "fail if no data arrives for this long", httpapi.Allowance+defaultTimeout, checkTimeout)
-	data := c.text(flagRow{name: "data", value: "DIR", usage: "back up the data directory of a stopped node instead of a cluster"}, nil)
+	data := c.path(flagRow{name: "data", value: "DIR", usage: "back up the data directory of a stopped node instead of a cluster"})
 	return func(ctx context.Context) error {
 		write := func(w io.Writer) error {
 			written, stop := c.startProgress("backing up")
@@ -62,6 +63,9 @@ func prepareBackup(c *call) action {
 		info, err := replaceFile(file.value, write)
 		if err != nil {
 			return err
+		}
+		if slices.Contains([]string{".gz", ".tgz", ".zst", ".xz", ".bz2", ".zip"}, strings.ToLower(filepath.Ext(file.value))) {
+			c.warn("the backup is not compressed, despite its name; to compress one, run: tenure backup - | gzip > FILE")
 		}
 		return c.tellBackup(info)
 	}
@@ -113,7 +117,7 @@ Fails if the backup is truncated or corrupt. FILE can be compressed with gzip,
 or '-' for standard input.
 `,
 	prepare: func(c *call) action {
-		file := c.operand("FILE", nil)
+		file := c.file()
 		return func(context.Context) error {
 			f, err := c.readBackup(file.value, new(progress))
 			if err != nil {
@@ -169,9 +173,9 @@ raised after the backup, give the new value with --largest-ttl.
 }
 
 func prepareRestore(c *call) action {
-	file := c.operand("FILE", nil)
+	file := c.file()
 	id := c.text(flagRow{name: "id", value: "ID", required: true, usage: "ID of the new node"}, nil)
-	data := c.text(flagRow{name: "data", value: "DIR", required: true, usage: "data directory to create; must be absent or empty"}, nil)
+	data := c.path(flagRow{name: "data", value: "DIR", required: true, usage: "data directory to create; must be absent or empty"})
 	gone := c.toggle("old-cluster-is-gone", "confirm that no node of the old cluster runs or will run again")
 	stopped := c.toggle("holders-stopped", "confirm that no holder of the old cluster runs, and grant keys immediately")
 	largest := c.duration("largest-ttl", "the old cluster's largest TTL, if it was raised after the backup", -1, func(ttl time.Duration) error {

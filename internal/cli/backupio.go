@@ -11,6 +11,7 @@ import (
 
 	"example.com/tenure"
 	"example.com/tenure/internal/input"
+	"example.com/tenure/internal/quota"
 )
 
 // download writes a backup from the cluster to w. It fails when no data arrives for
@@ -56,12 +57,20 @@ func (c *call) readBackup(path string, p *progress) (io.ReadSeeker, error) {
 	defer source.Close()
 	const magic = "tenure backup "
 	buffered := bufio.NewReader(source)
-	if start, err := buffered.Peek(len(magic)); err == nil && string(start) != magic {
+	switch start, err := buffered.Peek(len(magic) + 2); {
+	case err != nil:
+	case !bytes.HasPrefix(start, []byte(magic)):
 		return nil, fmt.Errorf("%s: not a Tenure backup, neither plain nor compressed with gzip", path)
+	case bytes.HasSuffix(start, []byte("\r")):
+		return nil, fmt.Errorf("%s: the backup was modified: its line endings were converted to CRLF; copy the original again, as a binary file", path)
 	}
-	content, err := io.ReadAll(io.TeeReader(buffered, p))
+	limit := quota.LargestBackup()
+	content, err := io.ReadAll(io.TeeReader(io.LimitReader(buffered, limit+1), p))
 	if err != nil {
 		return nil, fmt.Errorf("reading %s: %w", path, err)
+	}
+	if int64(len(content)) > limit {
+		return nil, fmt.Errorf("%s is larger than the limit of %d MiB, a third of this process's memory", path, limit>>20)
 	}
 	return bytes.NewReader(content), nil
 }

@@ -43,7 +43,7 @@ func prepareCert(c *call) action {
 	})
 	name := c.option("NAME", nil)
 	second := c.option("TOKEN-NAME", nil)
-	dir := c.text(flagRow{name: "dir", value: "DIR", usage: "directory of the files, created if missing (default the current directory)"}, nil)
+	dir := c.path(flagRow{name: "dir", value: "DIR", usage: "directory of the files, created if missing (default the current directory)"})
 	nodeName := c.text(flagRow{name: "tls-node-name", value: "NAME", usage: "name that identifies node certificates (default " + auth.DefaultNodeName + ")"}, nil)
 	sans := c.list(flagRow{name: "san", value: "NAME,...", usage: "additional DNS names or IP addresses of a node, for curl and browsers"})
 	var rules []auth.Rule
@@ -121,11 +121,11 @@ func parseRules(text string) (rules []auth.Rule, err error) {
 }
 
 func readIssued(base string) (auth.Issued, error) {
-	cert, err := input.ReadFile(base + ".crt")
+	cert, err := input.ReadPEM(base + ".crt")
 	if err != nil {
 		return auth.Issued{}, err
 	}
-	key, err := input.ReadFile(base + ".key")
+	key, err := input.ReadPEM(base + ".key")
 	return auth.Issued{Cert: cert, Key: key}, err
 }
 
@@ -164,7 +164,7 @@ func writeNew(path string, content []byte, mode os.FileMode) error {
 // read it anywhere later.
 func (c *call) addToken(path string, rules []auth.Rule, name string) error {
 	token, line := auth.NewTokenFor(name, rules...)
-	before, err := os.ReadFile(path)
+	before, err := input.ReadFile(path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}

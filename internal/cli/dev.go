@@ -350,7 +350,7 @@ func openDevHome(dir string, asked devPlan, given func(flag string) bool) (*devH
 // read looks for the plan in the folder.
 func (h *devHome) read(asked devPlan, given func(flag string) bool) (found bool, err error) {
 	path := filepath.Join(h.dir, devPlanFile)
-	raw, err := os.ReadFile(path)
+	raw, err := input.ReadFile(path)
 	if errors.Is(err, os.ErrNotExist) {
 		return false, nil
 	}

@@ -253,6 +253,16 @@ func (f *flags) text(row flagRow, check func(string) error) *string {
 	return value
 }
 
+// path declares a flag that names a file or a directory.
+func (f *flags) path(row flagRow) *string {
+	value := new(string)
+	f.add(row, func(text string) (err error) {
+		*value, err = input.Path(row.name, text)
+		return err
+	})
+	return value
+}
+
 // list declares a flag whose items add up over all its occurrences.
 func (f *flags) list(row flagRow) *input.List {
 	items := new(input.List)
@@ -380,6 +390,14 @@ func (f *flags) epoch(required bool) *uint64 {
 		return tenure.ValidateEpoch(parsed)
 	})
 	return epoch
+}
+
+// file declares the operand FILE.
+func (f *flags) file() (o *operand) {
+	return f.operand("FILE", func(text string) (err error) {
+		o.value, err = input.Path("file", text)
+		return err
+	})
 }
 
 func (f *flags) key() *operand { return f.operand("KEY", tenure.ValidateKey) }

@@ -10,28 +10,39 @@ import (
 
 	"example.com/tenure"
 	"example.com/tenure/fleet"
+	fleetload "example.com/tenure/internal/fleet/load"
+	"example.com/tenure/internal/fleet/operate"
 	fleetstate "example.com/tenure/internal/fleet/state"
+	"example.com/tenure/internal/input"
 )
 
 var fleetVerb = verb{
 	name:    "fleet",
-	summary: "list fleets, show one, cordon a replica or end a quarantine",
+	summary: "show the health and load of fleets, and act on a replica or a tenant",
 	help: `
-Without NAME, lists the fleets in the cluster. With NAME, shows the fleet's
-replicas, the moves in progress, and its unserved and quarantined tenants. For an
-on-demand fleet it also shows each replica's awake tenants, evictions and
-refusals. Tables show 20 tenants; -o json shows all. SINCE can be too recent if
-the node has restarted, or if more than 1000 tenants fail to open.
+Without NAME, lists the fleets and what needs attention. With NAME, shows the
+fleet's replicas, its problems with their causes, the load and the busiest
+tenants of the last minute, and its moving, unserved and quarantined tenants.
+Tables show 20 tenants; -o json shows all. SINCE can be too recent if the node
+has restarted, or if more than 1000 tenants fail to open.
 
-  cordon REPLICA       move all tenants off the replica, also after its restart
-  uncordon REPLICA     let the replica have tenants again
-  unquarantine TENANT  retry a tenant that has crashed replicas
+  tenant TENANT          show its owner, phase, last error, requests and moves
+  move TENANT [REPLICA]  hand it over, by default to the least busy replica
+  reopen TENANT          close it and open it again under a new epoch
+  unquarantine TENANT    retry a tenant that has crashed replicas
+  cordon REPLICA         move all tenants off the replica, also after its restart
+  uncordon REPLICA       let the replica have tenants again
 
-The exit code is 1 for an unknown fleet or replica, and for a tenant that is not
-quarantined. --timeout applies to each page of keys.
+move and reopen let running requests finish, and cancel those that take too
+long. A moved tenant is not pinned: rebalancing can move it again later. Without
+the lease role, 'tenant' cannot ask the replicas for the phase and the requests.
+
+The exit code is 1 for an unknown fleet, replica or tenant, and if the action is
+impossible or the tenant then fails to open. --timeout applies to each page of keys.
 
   tenure fleet
   tenure fleet ledger
+  tenure fleet ledger tenant acme
   tenure fleet ledger cordon r2
 `,
 	prepare: prepareFleet,
@@ -39,22 +50,27 @@ quarantined. --timeout applies to each page of keys.
 
 func prepareFleet(c *call) action {
 	name := c.option("NAME", tenure.ValidateKey)
-	what := c.option("ACTION", func(text string) error {
-		if text != "cordon" && text != "uncordon" && text != "unquarantine" {
-			return invalid("action", fmt.Sprintf("%q", text), "unquarantine, cordon or uncordon")
-		}
-		return nil
+	var what string
+	c.option("ACTION", func(text string) (err error) {
+		what, err = input.Choice("action", text, "tenant", "move", "reopen", "unquarantine", "cordon", "uncordon")
+		return err
 	})
 	target := c.option("REPLICA|TENANT", tenure.ValidateOwner)
+	replica := c.option("REPLICA", tenure.ValidateOwner)
+	wait := c.duration("wait", "how long to wait for a move or a reopen", time.Minute, checkTimeout)
 	where := c.place()
 	c.afterwards(func() error {
 		switch {
-		case !what.given || target.given:
+		case replica.given && what != "move":
+			return c.usage("unexpected argument %q", replica.value)
+		case what == "" || target.given:
 			return nil
-		case what.value == "unquarantine":
-			return c.usage("unquarantine which tenant?")
+		case strings.HasSuffix(what, "cordon"):
+			return c.usage("%s which replica?", what)
+		case what == "tenant":
+			return c.usage("show which tenant?")
 		}
-		return c.usage("%s which replica?", what.value)
+		return c.usage("%s which tenant?", what)
 	})
 	return func(ctx context.Context) error {
 		conn, err := where.dial()
@@ -67,16 +83,31 @@ func prepareFleet(c *call) action {
 			return c.fleets(ctx, cluster)
 		}
 		status, err := cluster.status(ctx, name.value)
-		if err == nil && what.given {
-			if err = cluster.change(ctx, status, what.value, target.value); err == nil {
-				status, err = fleet.ReadStatus(ctx, cluster, name.value)
+		switch {
+		case err != nil:
+		case what == "tenant" || what == "move" || what == "reopen":
+			return c.operateOn(ctx, where, operate.Tenant{Cluster: cluster, Fleet: status, Name: target.value}, what, replica.value, *wait)
+		case what != "":
+			if err = cluster.change(ctx, status, what, target.value); err == nil {
+				status, err = fleetstate.ReadStatus(ctx, cluster, name.value)
 			}
 		}
 		if err != nil {
 			return err
 		}
+		if c.out.json() {
+			return c.fleetJSON(ctx, cluster, name.value)
+		}
 		return c.fleet(status)
 	}
+}
+
+func (c *call) fleetJSON(ctx context.Context, cluster fleetCluster, name string) error {
+	s, err := fleet.ReadStatus(ctx, cluster, name)
+	if err != nil {
+		return err
+	}
+	return c.out.object(s)
 }
 
 // A fleetCluster applies the timeout to each page, so that a fleet of any size can be read.
@@ -93,8 +124,8 @@ func (c fleetCluster) List(ctx context.Context, l tenure.Listing) (tenure.Page, 
 }
 
 // status reads a fleet, and fails if there is none of that name.
-func (c fleetCluster) status(ctx context.Context, name string) (fleet.Status, error) {
-	s, err := fleet.ReadStatus(ctx, c, name)
+func (c fleetCluster) status(ctx context.Context, name string) (fleetstate.Status, error) {
+	s, err := fleetstate.ReadStatus(ctx, c, name)
 	if err != nil || s.OnDemand || s.Tenants+len(s.Replicas)+len(s.Cordons) > 0 {
 		return s, err
 	}
@@ -108,12 +139,12 @@ func (c fleetCluster) status(ctx context.Context, name string) (fleet.Status, er
 	return s, fmt.Errorf("no such fleet %q; the cluster has %q", name, names[:min(len(names), mostTenants)])
 }
 
-func (c fleetCluster) change(ctx context.Context, s fleet.Status, action, target string) error {
+func (c fleetCluster) change(ctx context.Context, s fleetstate.Status, action, target string) error {
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
 	switch {
 	case action == "unquarantine":
-		if !slices.ContainsFunc(s.Quarantined, func(q fleet.Quarantined) bool { return q.Tenant == target }) {
+		if !slices.ContainsFunc(s.Quarantined, func(q fleetstate.Quarantined) bool { return q.Tenant == target }) {
 			return fmt.Errorf("tenant %q of fleet %s is not quarantined", target, s.Fleet)
 		}
 		return fleet.Unquarantine(ctx, c, s.Fleet, target)
@@ -132,15 +163,26 @@ func (c *call) fleets(ctx context.Context, cluster fleetCluster) error {
 		return err
 	}
 	list := table{heading: []string{"FLEET", "REPLICAS", "TENANTS", "UNSERVED", "QUARANTINED", "MODE"}}
+	attention := table{heading: []string{"NEEDS ATTENTION", "STATE", "FIRST CAUSE"}}
 	for _, name := range names {
-		s, err := fleet.ReadStatus(ctx, cluster, name)
-		if err == nil && c.out.json() {
-			err = c.out.object(s)
+		if c.out.json() {
+			if err := c.fleetJSON(ctx, cluster, name); err != nil {
+				return err
+			}
+			continue
 		}
+		s, err := fleetstate.ReadStatus(ctx, cluster, name)
 		if err != nil {
 			return err
 		}
-		running, mode := slices.DeleteFunc(s.Replicas, func(r fleet.Replica) bool { return r.Dead }), ""
+		if state := s.Attention(); state != "" {
+			cause := ""
+			if len(s.Problems) > 0 {
+				cause = s.Problems[0].Cause
+			}
+			attention.rows = append(attention.rows, []string{nameCell(name), state, cause})
+		}
+		running, mode := slices.DeleteFunc(s.Replicas, func(r fleetstate.Replica) bool { return r.Dead }), ""
 		if s.OnDemand {
 			mode = "on-demand"
 		}
@@ -149,21 +191,18 @@ func (c *call) fleets(ctx context.Context, cluster fleetCluster) error {
 	if c.out.json() {
 		return nil
 	}
-	return c.out.table(list)
+	return cmp.Or(c.out.table(list), c.out.sections(attention))
 }
 
 // knows reports whether a fleet has a replica, or had it when that was cordoned.
-func knows(s fleet.Status, replica string) bool {
-	return slices.Contains(s.Cordons, replica) || slices.ContainsFunc(s.Replicas, func(r fleet.Replica) bool { return r.Replica == replica })
+func knows(s fleetstate.Status, replica string) bool {
+	return slices.Contains(s.Cordons, replica) || slices.ContainsFunc(s.Replicas, func(r fleetstate.Replica) bool { return r.Replica == replica })
 }
 
 // mostTenants is how many tenants a table shows; with -o json all are there.
 const mostTenants = 20
 
-func (c *call) fleet(s fleet.Status) error {
-	if c.out.json() {
-		return c.out.object(s)
-	}
+func (c *call) fleet(s fleetstate.Status) error {
 	replicas := table{heading: []string{"REPLICA", "ADDRESS", "VERSION", "TENANTS", "STATE"}}
 	if s.OnDemand {
 		replicas.heading = append(replicas.heading, "MAX OPEN", "EVICTIONS", "REFUSALS")
@@ -210,19 +249,41 @@ func (c *call) fleet(s fleet.Status) error {
 	for _, q := range s.Quarantined {
 		quarantined.rows = append(quarantined.rows, []string{nameCell(q.Tenant), fmt.Sprint(q.Crashes), q.Until.Format(time.DateTime)})
 	}
-	for _, t := range []table{moves, unserved, quarantined} {
+	problems := table{heading: []string{"PROBLEM", "TENANT", "REPLICAS", "SINCE", "CAUSE"}}
+	for _, p := range s.Problems {
+		since := ""
+		if !p.Since.IsZero() {
+			since = p.Since.Format(time.DateTime)
+		}
+		problems.rows = append(problems.rows, []string{p.Kind.Describe(), nameCell(p.Tenant), strings.Join(p.Replicas, ","), since, p.Cause})
+	}
+	loads := table{heading: []string{"LAST MINUTE", "REQUESTS/S", "ERRORS/S", "MEDIAN", "P99"}}
+	for _, r := range s.Replicas {
+		if m := fleetload.LastMinute(r.Series); m.Requests > 0 {
+			loads.rows = append(loads.rows, []string{nameCell(r.Replica), fleetload.Rate(m.Requests), fleetload.Rate(m.Errors), fleetload.Latency(m.Median), fleetload.Latency(m.P99)})
+		}
+	}
+	busiest := table{heading: []string{"BUSIEST", "REPLICA", "REQUESTS/S", "ERRORS/S", "MEAN"}}
+	for _, b := range s.Busiest() {
+		busiest.rows = append(busiest.rows, []string{nameCell(b.Name), nameCell(b.Replica), fleetload.Rate(b.Requests), fleetload.Rate(b.Errors), fleetload.Latency(b.Mean())})
+	}
+	return c.out.sections(problems, moves, unserved, quarantined, loads, busiest)
+}
+
+// sections prints the first rows of each table that has any, after an empty line.
+func (o *output) sections(tables ...table) error {
+	for _, t := range tables {
 		if len(t.rows) == 0 {
 			continue
 		}
 		more := len(t.rows) - mostTenants
 		t.rows = t.rows[:min(len(t.rows), mostTenants)]
-		if err := cmp.Or(c.out.text("\n"), c.out.table(t)); err != nil {
-			return err
-		}
+		text := "\n" + new(columns).format(t)
 		if more > 0 {
-			if err := c.out.text(fmt.Sprintf("and %d more\n", more)); err != nil {
-				return err
-			}
+			text += fmt.Sprintf("and %d more\n", more)
+		}
+		if err := o.text(text); err != nil {
+			return err
 		}
 	}
 	return nil

@@ -32,6 +32,8 @@ the responding node did not record; another node may have it (see --addr).
 	prepare: prepareHistory,
 }
 
+const historyLayout = "2006-01-02T15:04:05.000Z07:00"
+
 func prepareHistory(c *call) action {
 	var q history.Query
 	key := c.key()
@@ -47,7 +49,7 @@ func prepareHistory(c *call) action {
 	})
 	limit := c.count("limit", fmt.Sprintf("number of changes (default %d)", httpapi.DefaultHistory), httpapi.DefaultHistory, 1, history.MaxLimit)
 	return asking(c.place(), func(client *httpapi.Client, ctx context.Context) (history.Page, error) {
-		q.Key, q.Limit = key.value, *limit
+		q.Key, q.Limit = httpapi.Unmask(ctx, apiLister{client}, key.value), *limit
 		return client.History(ctx, q)
 	}, func(page history.Page) error { return c.history(q, page) })
 }
@@ -56,9 +58,8 @@ func (c *call) history(q history.Query, page history.Page) error {
 	if c.out.json() {
 		return c.out.object(page)
 	}
-	const layout = "2006-01-02T15:04:05.000Z07:00"
 	if !q.At.IsZero() {
-		if err := c.out.text(fmt.Sprintf("At %s: %s\n\n", q.At.Local().Format(layout), describeOwner(page.At))); err != nil {
+		if err := c.out.text(fmt.Sprintf("At %s: %s\n\n", q.At.Local().Format(historyLayout), describeOwner(page.At))); err != nil {
 			return err
 		}
 	}
@@ -66,16 +67,7 @@ func (c *call) history(q history.Query, page history.Page) error {
 	if page.Next != nil && q.Before == 0 {
 		events = slices.Insert(events, 0, *page.Next)
 	}
-	t := table{heading: []string{"TIME", "FROM", "TO", "EPOCH", "CAUSE"}}
-	for _, e := range events {
-		epoch := ""
-		if e.Cause != history.Gap {
-			epoch = strconv.FormatUint(cmp.Or(e.To.Epoch, e.From.Epoch), 10)
-		}
-		e.Since = e.Since.Local()
-		t.rows = append(t.rows, []string{e.Time.Local().Format(layout), nameCell(e.From.Owner), nameCell(e.To.Owner), epoch, e.Explain()})
-	}
-	err := c.out.table(t)
+	err := c.out.table(historyTable(events))
 	switch {
 	case page.Before != 0:
 		c.out.note("there are older changes: continue with --before %d", page.Before)
@@ -93,4 +85,17 @@ func describeOwner(t *history.Tenure) string {
 		return "no owner"
 	}
 	return fmt.Sprintf("held by %s at epoch %d", tenure.Quote(t.Owner), t.Epoch)
+}
+
+func historyTable(events []history.Event) table {
+	t := table{heading: []string{"TIME", "FROM", "TO", "EPOCH", "CAUSE"}}
+	for _, e := range events {
+		epoch := ""
+		if e.Cause != history.Gap {
+			epoch = strconv.FormatUint(cmp.Or(e.To.Epoch, e.From.Epoch), 10)
+		}
+		e.Since = e.Since.Local()
+		t.rows = append(t.rows, []string{e.Time.Local().Format(historyLayout), nameCell(e.From.Owner), nameCell(e.To.Owner), epoch, e.Explain()})
+	}
+	return t
 }

@@ -269,7 +269,8 @@ var releaseVerb = verb{
 Identify the tenure by its epoch or, if acquire got no response, by its request
 ID. Stop all work on the key first: the next owner can start before this command
 returns. If a process is certainly dead, releasing its tenure saves the wait for
-its TTL. 'tenure get' shows the owner and the epoch.
+its TTL. 'tenure get' shows the owner and the epoch. To take a tenant from a
+running replica, use 'tenure fleet NAME move' instead; release warns about that.
 
 --forget also declares the data of this and all earlier epochs dead. The key
 keeps a record while the forgotten floor is stopped, as it is in a new cluster.
@@ -298,8 +299,13 @@ now: a delayed acquire can still create one, for one TTL.
 			return nil
 		})
 		return asking(where, func(client *httpapi.Client, ctx context.Context) ([]httpapi.Result, error) {
-			return client.Release(ctx, httpapi.ReleaseRequest{Owner: *owner, Forget: *forget,
+			key.value = httpapi.Unmask(ctx, apiLister{client}, key.value)
+			results, err := client.Release(ctx, httpapi.ReleaseRequest{Owner: *owner, Forget: *forget,
 				Tenures: []httpapi.Ending{{Key: key.value, Epoch: httpapi.Epoch(*epoch), RequestID: *id}}})
+			if err == nil && results[0].Err == nil {
+				c.warnIfLive(ctx, client, key.value, *owner)
+			}
+			return results, err
 		}, c.only)
 	},
 }
@@ -342,7 +348,10 @@ will exceed.
 	prepare: func(c *call) action {
 		key := c.key()
 		return asking(c.place(), func(client *httpapi.Client, ctx context.Context) ([]httpapi.Lease, error) {
-			lease, err := client.Get(ctx, key.value)
+			lease, err := client.Get(ctx, httpapi.Unmask(ctx, apiLister{client}, key.value))
+			if err == nil && lease.Record.Owner == "" && !strings.Contains(key.value, "/t/") {
+				c.out.note("%s has no record; the key of a fleet's tenant is FLEET/t/TENANT", tenure.Quote(key.value))
+			}
 			return []httpapi.Lease{lease}, err
 		}, c.leases)
 	},

@@ -71,6 +71,9 @@ func prepareList(c *call) action {
 				return err
 			}
 		}
+		if printed == 0 && strings.ContainsAny(*prefix, "*?[^%") {
+			c.out.note("--prefix is literal text, not a pattern")
+		}
 		if printed == 0 && *owner != "" && !strings.Contains(*owner, "/") {
 			c.out.note("no key has exactly this owner; for the keys of a replica, use --replica %s", input.ShellQuote(*owner))
 		}

@@ -78,6 +78,7 @@ func exec(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io
 	if len(args) == 0 {
 		return c.out.fail(&usageError{text: "no command given\n\n" + overview()})
 	}
+	c.out.secrets = secretsOf(args, c.lookup(tokenVariable))
 	args = verbFirst(args)
 	name, args := args[0], args[1:]
 	switch name {
@@ -107,6 +108,7 @@ func (c *call) do(ctx context.Context, v verb, args []string) error {
 	if errors.Is(err, flag.ErrHelp) {
 		return c.out.text(c.helpText(v))
 	}
+	c.warnOfNearMisses()
 	if err != nil {
 		return err
 	}

@@ -26,6 +26,8 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/hashicorp/go-hclog"
+
 	"example.com/tenure"
 	"example.com/tenure/internal/httpapi"
 	"example.com/tenure/internal/input"
@@ -43,13 +45,15 @@ type output struct {
 	stderr io.Writer
 	verb   string
 	format *string // nil before the flags were declared
+
+	secrets []string // that no message may contain
 }
 
 func (o *output) json() bool { return o.format != nil && *o.format == formatJSON }
 
-// text prints a text as it is.
+// text prints a text, with the forwarding secrets of replicas masked.
 func (o *output) text(text string) error {
-	_, err := io.WriteString(o.stdout, text)
+	_, err := io.WriteString(o.stdout, input.MaskHop(text))
 	return err
 }
 
@@ -61,8 +65,7 @@ func (o *output) object(value any) error {
 	if err := enc.Encode(value); err != nil {
 		return err
 	}
-	_, err := o.stdout.Write(line.Bytes())
-	return err
+	return o.text(line.String())
 }
 
 // A table is rows under a heading.
@@ -121,19 +124,42 @@ func (o *output) fail(err error) error {
 	switch {
 	case err == nil, errors.As(err, &ended) && ended.err == nil:
 	case o.json():
-		if bad := o.object(failure(err)); bad != nil {
+		if bad := o.object(o.redacted(failure(err))); bad != nil {
 			return errors.Join(err, bad)
 		}
 	default:
-		tell(o.stderr, o.verb, err)
+		var text strings.Builder
+		tell(&text, o.verb, err)
+		fmt.Fprint(o.stderr, o.redact(text.String()))
 	}
 	return err
+}
+
+// redact masks the secrets in a message.
+func (o *output) redact(text string) string {
+	for _, secret := range o.secrets {
+		text = strings.ReplaceAll(text, secret, "***")
+	}
+	return input.Redact(text)
+}
+
+func (o *output) redacted(r httpapi.Refusal) httpapi.Refusal {
+	r.Message, r.Value = o.redact(r.Message), o.redact(r.Value)
+	return r
+}
+
+// warn logs a warning. Unlike a note, it also appears with -o json.
+func (c *call) warn(text string) {
+	if c.out.json() {
+		c.logger(hclog.Warn, false).Warn(text)
+	}
+	c.out.note("warning: %s", text)
 }
 
 // note tells the user how things go.
 func (o *output) note(format string, args ...any) {
 	if !o.json() {
-		fmt.Fprintf(o.stderr, "tenure %s: %s\n", o.verb, input.EscapeLines(fmt.Sprintf(format, args...)))
+		fmt.Fprintf(o.stderr, "tenure %s: %s\n", o.verb, input.EscapeLines(o.redact(fmt.Sprintf(format, args...))))
 	}
 }
 

@@ -10,7 +10,6 @@ import (
 	"net/http/pprof"
 	"os"
 	"os/signal"
-	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -23,6 +22,7 @@ import (
 	"example.com/tenure/internal/history"
 	"example.com/tenure/internal/input"
 	"example.com/tenure/internal/logqueue"
+	"example.com/tenure/internal/settings"
 	"example.com/tenure/node"
 )
 
@@ -61,7 +61,7 @@ func prepareServe(c *call) action {
 	cfg := &node.Config{}
 	c.variable = c.serveVariable
 	id := c.text(flagRow{name: "id", value: "ID", required: true, usage: "node ID, unique in the cluster"}, nil)
-	data := c.text(flagRow{name: "data", value: "DIR", required: true, usage: "data directory, created if missing"}, nil)
+	data := c.path(flagRow{name: "data", value: "DIR", required: true, usage: "data directory, created if missing"})
 	listen := c.text(flagRow{name: "listen", value: "HOST:PORT", required: true, usage: "address to listen on for Raft, clients and HTTP"}, nil)
 	advertise := c.text(flagRow{name: "advertise", value: "HOST:PORT", usage: "address at which others reach the node (default from --listen or --peers)"}, nil)
 	peers := c.list(flagRow{name: "peers", value: "ID=HOST:PORT,...", usage: "the initial members, identical on every node"})
@@ -94,7 +94,7 @@ func prepareServe(c *call) action {
 		badScheme := cmp.Or(c.checkScheme("--listen", *listen, secure), c.checkScheme("--advertise", *advertise, secure),
 			c.checkScheme("--peers", peers.String(), secure), c.checkScheme("--join", join.String(), secure))
 		*id, *listen, *advertise = strings.TrimSpace(*id), input.TrimAddr(*listen), input.TrimAddr(*advertise)
-		listed, badPeer := parsePeers(*peers)
+		listed, badPeer := settings.Peers(*peers)
 		members, badMember := input.Addrs("join", *join)
 		cfg.Peers, cfg.Join = listed, strings.Join(members, ",")
 		return cmp.Or(c.refuse("--peers", badPeer), c.refuse("--join", badMember), badScheme)
@@ -169,35 +169,19 @@ func (c *call) logger(level hclog.Level, verbose bool) hclog.Logger {
 	return hclog.New(&hclog.LoggerOptions{Name: "tenure", Level: level, Output: c.stderr, JSONFormat: c.out.json()})
 }
 
-// parsePeers parses items such as n1=10.0.0.1:7400.
-func parsePeers(items []string) ([]node.Peer, error) {
-	var peers []node.Peer
-	for _, item := range items {
-		id, addr, err := input.Peer("peers", item)
-		if err != nil {
-			return nil, err
-		}
-		if peer := (node.Peer{ID: id, Addr: addr}); !slices.Contains(peers, peer) {
-			peers = append(peers, peer)
-		}
-	}
-	return peers, nil
-}
-
 // serveVariable returns the environment variable of a flag of serve. The prefix
 // avoids TENURE_PORT and TENURE_SERVICE_*, which Kubernetes sets.
 func (c *call) serveVariable(flag string) (name, value string) {
-	name = "TENURE_SERVE_" + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
+	name = settings.Variable("TENURE_SERVE_", flag)
 	return name, strings.TrimSpace(c.lookup(name))
 }
 
 // checkLoopback refuses an address that other machines can connect to, or may.
 func checkLoopback(addr, bound string) error {
-	host, _, err := net.SplitHostPort(addr)
-	if err != nil {
+	if _, _, err := net.SplitHostPort(addr); err != nil {
 		return invalid("listen", strconv.Quote(addr), "HOST:PORT")
 	}
-	if ip := net.ParseIP(host); host != "localhost" && (ip == nil || !ip.IsLoopback()) {
+	if !settings.IsLoopback(addr) {
 		return invalid("listen", strconv.Quote(addr), bound)
 	}
 	return nil

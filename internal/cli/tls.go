@@ -4,11 +4,11 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
-	"strconv"
 	"strings"
 
 	"example.com/tenure/auth"
 	"example.com/tenure/internal/input"
+	"example.com/tenure/internal/settings"
 )
 
 // The flags of TLS, which nodes and clients share. Each can be left to a variable
@@ -80,7 +80,7 @@ func (c caOnly) Certificate() (*tls.Certificate, error) { return &tls.Certificat
 func (c caOnly) Roots() (*x509.CertPool, error)         { return c.roots, nil }
 
 func readCA(path string) (auth.Credentials, error) {
-	text, err := input.ReadFile(path)
+	text, err := input.ReadPEM(path)
 	if err != nil {
 		return nil, fmt.Errorf("--tls-ca: %w", err)
 	}
@@ -91,45 +91,11 @@ func readCA(path string) (auth.Credentials, error) {
 	return caOnly{roots}, nil
 }
 
-// addAllowed adds the entries of one --allow flag.
-func addAllowed(to *auth.TLS, text string) error {
-	var entries []string
-	for part := range strings.SplitSeq(text, ",") {
-		items := input.Split(part)
-		if len(items) > 1 && strings.Count(part, "=") == 1 { // one name that contains spaces
-			items = []string{strings.TrimSpace(part)}
-		}
-		entries = append(entries, items...)
-	}
-	const form = "ROLE=NAME or ROLE:PREFIX=NAME"
-	if len(entries) == 0 {
-		return invalid("allow", strconv.Quote(text), form)
-	}
-	if to.Allow == nil {
-		to.Allow, to.AllowPrefixes = map[string]auth.Role{}, map[string][]auth.Rule{}
-	}
-	for _, entry := range entries {
-		granted, name, _ := strings.Cut(entry, "=")
-		if name == "" {
-			return invalid("allow", strconv.Quote(entry), form)
-		}
-		switch rule, err := auth.ParseRule(granted); {
-		case err != nil:
-			return err
-		case rule.Prefix == "":
-			to.Allow[name] = max(to.Allow[name], rule.Role)
-		default:
-			to.AllowPrefixes[name] = append(to.AllowPrefixes[name], rule)
-		}
-	}
-	return nil
-}
-
 // serverTLS declares what a node takes beside.
 func (c *call) serverTLS() *auth.TLS {
 	out := c.tls()
 	c.add(flagRow{name: "allow", value: "ROLE[:PREFIX]=NAME,...", usage: "grant read, lease or admin to a certificate name, optionally for a key prefix; repeatable"},
-		func(text string) error { return addAllowed(out, text) })
+		func(text string) error { return settings.Allow(out, text) })
 	tokens := c.text(flagRow{name: "tokens", value: "FILE", usage: "API token file, as written by 'tenure cert token'"}, nil)
 	migrate := c.toggle("tls-migrate", "also accept and dial plain text; only while migrating to TLS")
 	c.afterwards(func() (err error) {

@@ -1,0 +1,5 @@
+package quota
+
+// LargestBackup returns the size of the largest backup that this process can read into
+// memory. Reading takes over twice the size.
+func LargestBackup() int64 { return min(hardLimit()/3, 16<<30) }
