@@ -8,7 +8,7 @@ import (
 	"example.com/tenure/durable"
 )
 
-// openBackend takes a PostgreSQL URL. This file replaces examples/notes/backend.go.
+// openBackend takes a PostgreSQL URL. This file replaces durable/internal/chaos/backend_test.go.
 func openBackend(location string) (durable.Backend, error) {
 	db, err := sql.Open("pgx", location)
 	if err != nil {

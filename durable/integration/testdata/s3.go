@@ -12,7 +12,7 @@ import (
 	"example.com/tenure/durable/s3store"
 )
 
-// openBackend takes a bucket name. This file replaces examples/notes/backend.go.
+// openBackend takes a bucket name. This file replaces durable/internal/chaos/backend_test.go.
 func openBackend(bucket string) (durable.Backend, error) {
 	endpoint := os.Getenv("S3_ENDPOINT")
 	if endpoint == "" {
