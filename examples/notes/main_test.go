@@ -158,6 +158,7 @@ func TestThreeReplicasWithTLS(t *testing.T) {
 }
 
 func TestInvalidFlags(t *testing.T) {
+	t.Setenv("TENURE_TLS_CERT", "admin.crt") // for the CLI; 0.2.0 ignored it
 	t.Chdir(t.TempDir())
 	for args, want := range map[string]string{
 		"--idle 1ns":                             "--idle",
