@@ -14,7 +14,6 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
-	"time"
 
 	"example.com/tenure/durable"
 )
@@ -27,7 +26,7 @@ const (
 )
 
 // A cache keeps the files of closed databases. Each has a directory with a random name,
-// and whoever removes its entry from the cache owns that directory.
+// and the caller that removes its entry from the cache owns that directory.
 type cache struct {
 	dir      string
 	maxBytes int64
@@ -230,7 +229,7 @@ func (e *entry) delete() error {
 }
 
 // evict deletes the entries for which unwanted returns true. It holds no lock meanwhile.
-func (c *cache) evict(unwanted func(key string, p durable.Position, age time.Duration) bool) {
+func (c *cache) evict(unwanted func(*entry) bool) {
 	c.mu.Lock()
 	entries := make([]*entry, 0, len(c.entries))
 	for element := c.order.Front(); element != nil; element = element.Next() {
@@ -238,7 +237,7 @@ func (c *cache) evict(unwanted func(key string, p durable.Position, age time.Dur
 	}
 	c.mu.Unlock()
 	for _, e := range entries {
-		if unwanted(e.Key, e.Position, time.Since(e.info.ModTime())) {
+		if unwanted(e) {
 			_ = c.remove(e.Key, e).delete()
 		}
 	}

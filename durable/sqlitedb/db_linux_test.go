@@ -191,27 +191,32 @@ func TestBackgroundWritesBecomeDurable(t *testing.T) {
 }
 
 func TestWALIsBounded(t *testing.T) {
+	for _, readers := range []int64{1, 4} {
+		inWorld(t, func(t *testing.T, w *world) { testWALIsBounded(t, w, readers) })
+	}
+}
+
+func testWALIsBounded(t *testing.T, w *world, readers int64) {
 	const limit = 100 * testPage
-	inWorld(t, func(t *testing.T, w *world) {
-		s := w.replica(Config{MaxWALBytes: limit})
-		d, c := w.open(s)
-		for range 3 { // large transactions are no fault
-			c.commit(slices.Repeat([]uint32{1}, 300)...)
-			c.checkpoint()
-			must(t, d.Sync(t.Context()))
+	s := w.replica(Config{MaxWALBytes: limit})
+	d, c := w.open(s)
+	for _, frames := range []int{300, 300, 300, 1, 1} { // large transactions are no fault
+		c.commit(slices.Repeat([]uint32{1}, frames)...)
+		c.checkpoint()
+		must(t, d.Sync(t.Context()))
+	}
+	must(t, setLock(connect(t, d.Path()).shm, shared, readLock0+1, readers))
+	for c.tryCommit(1, 1) { // the readers prevent checkpoints
+		time.Sleep(tickInterval)
+		synctest.Wait()
+		if x := d.shipper.follower.seen; frameOffset(x.frames) > 2*limit {
+			t.Fatalf("the WAL has %d frames", x.frames)
 		}
-		for c.tryCommit(1, 1) { // as during a long read, nothing is checkpointed
-			time.Sleep(tickInterval)
-			synctest.Wait()
-			if x := d.shipper.follower.seen; frameOffset(x.frames) > 2*limit {
-				t.Fatalf("the WAL has %d frames", x.frames)
-			}
-		}
-		err := d.Sync(t.Context())
-		if wantError(t, err, durable.ErrBroken); !strings.Contains(err.Error(), "MaxWALBytes") {
-			t.Error(err)
-		}
-	})
+	}
+	err := d.Sync(t.Context())
+	if wantError(t, err, durable.ErrBroken); !strings.Contains(err.Error(), "MaxWALBytes") {
+		t.Error(err)
+	}
 }
 
 func TestWriterThatNeverPausesGetsRestarts(t *testing.T) {

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 
 	"example.com/tenure/durable"
+	"example.com/tenure/internal/osfile"
 )
 
 // Export writes a key's database to a plain file that any SQLite opens. It needs no
@@ -26,7 +27,7 @@ func export(ctx context.Context, logs *durable.Store, key, path string) error {
 	}
 	defer os.Remove(file.Name())
 	m := &image{file: file}
-	_, err = logs.Export(ctx, key, m.replayOptions())
+	_, err = logs.Replay(ctx, key, m.replayOptions())
 	if err == nil && len(m.sums) == 0 {
 		err = ErrNotDatabase
 	}
@@ -41,5 +42,5 @@ func export(ctx context.Context, logs *durable.Store, key, path string) error {
 	if err := cmp.Or(err, m.dropStaged(), file.Sync(), file.Close()); err != nil {
 		return err
 	}
-	return os.Rename(file.Name(), path)
+	return cmp.Or(os.Rename(file.Name(), path), osfile.SyncDir(filepath.Dir(path)))
 }

@@ -121,7 +121,7 @@ func pageRange(first, last uint32) (pages []uint32) {
 }
 
 // A conn writes and checkpoints like a SQLite connection, with the locks and in the order
-// of SQLite's wal.c. Its pages mean nothing. The module in drivers tests real connections.
+// of SQLite's wal.c. Its pages mean nothing. The module in internal/drivers tests real connections.
 type conn struct {
 	t            testing.TB
 	db, wal, shm *os.File

@@ -34,7 +34,7 @@ func (m *image) load(path string, maxBytes int64) error {
 	case !info.Mode().IsRegular():
 		return invalid("not a regular file", "a SQLite database")
 	case info.Size() > maxBytes:
-		return invalid(byteCount(info.Size()).String(), fmt.Sprintf("at most %v (Config.MaxImportBytes)", byteCount(maxBytes)))
+		return invalid(fmt.Sprint(info.Size(), " bytes"), fmt.Sprintf("at most %d bytes (Config.MaxImportBytes)", maxBytes))
 	}
 	const unused = "a database that is not in use; close it with sqlite3, or copy it with VACUUM INTO"
 	if err := cmp.Or(m.reset(), copyFile(m.file, resolved, info.Size())); err != nil {

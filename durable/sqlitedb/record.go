@@ -39,7 +39,7 @@ type record struct {
 	pageSize  int
 	pageCount uint32
 	numbers   []uint32
-	data      []byte // room for the header, and then the pages
+	data      []byte // space for the header, and then the pages
 }
 
 func validPageSize(size int) bool { return size >= 512 && size <= 65536 && size&(size-1) == 0 }

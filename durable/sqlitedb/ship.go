@@ -96,7 +96,8 @@ func (s *shipper) copyCommits(closing bool) (appended bool, err error) {
 		return false, err
 	}
 	// One large transaction is no fault. A WAL that keeps growing is.
-	if limit := s.maxWALBytes + s.image.size(); !closing && salt == f.salt && length > limit && f.offset(f.frames) > length && f.restartLock != 0 {
+	grew := salt == f.salt && f.offset(f.frames) > length
+	if limit := s.maxWALBytes + s.image.size(); length > limit && grew && !f.drained(f.seen) && !closing {
 		return false, fmt.Errorf("the WAL has %d bytes, and the limit is %d (Config.MaxWALBytes plus the database's size); end long read transactions and leave wal_autocheckpoint on", f.offset(f.frames), limit)
 	}
 	s.steered = f.seen
@@ -179,7 +180,7 @@ func (s *shipper) append(r *record) error {
 // again, which requires that the last round succeeded.
 func (s *shipper) close(shipped bool) (reusable bool, err error) {
 	if s.snapshot != nil {
-		s.snapshot.abandonIfLarge()
+		s.snapshot.abandoned.Store(true) // cancelling it could interrupt its head swap
 		err = s.endSnapshot()
 	}
 	err = cmp.Or(err, s.log.Close())

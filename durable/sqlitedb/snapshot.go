@@ -111,10 +111,6 @@ func (p *snapshot) finished() bool {
 	}
 }
 
-// abandonIfLarge does not cancel the context, because an interrupted head swap would
-// break the log.
-func (p *snapshot) abandonIfLarge() { p.abandoned.Store(true) }
-
 // upload adds the changed pages to the stored snapshot as a layer. It replaces the
 // snapshot instead once that would be twice the database's size, or have more than one
 // layer per MiB. Records, layers and replacements thus each cost at most the changed pages.

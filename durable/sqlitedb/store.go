@@ -54,31 +54,26 @@ type Config struct {
 }
 
 func (c Config) validate() (Config, error) {
-	negative := func(field string, value fmt.Stringer) error {
-		return &tenure.InvalidError{Field: "Config." + field, Value: value.String(), Bound: "positive, or 0 for the default"}
-	}
-	switch {
-	case c.Dir == "":
+	if c.Dir == "" {
 		return c, &tenure.InvalidError{Field: "Config.Dir", Value: `""`, Bound: "a directory"}
-	case c.CacheAge < 0:
-		return c, negative("CacheAge", c.CacheAge)
-	case c.CacheCheck < 0:
-		return c, negative("CacheCheck", c.CacheCheck)
-	case c.MaxWALBytes < 0:
-		return c, negative("MaxWALBytes", byteCount(c.MaxWALBytes))
-	case c.MaxImportBytes < 0:
-		return c, negative("MaxImportBytes", byteCount(c.MaxImportBytes))
+	}
+	err := cmp.Or(notNegative("CacheAge", c.CacheAge), notNegative("CacheCheck", c.CacheCheck),
+		notNegative("MaxWALBytes", c.MaxWALBytes), notNegative("MaxImportBytes", c.MaxImportBytes))
+	if err != nil {
+		return c, err
 	}
 	c.CacheBytes, c.CacheAge, c.CacheCheck = cmp.Or(c.CacheBytes, 4<<30), cmp.Or(c.CacheAge, 24*time.Hour), cmp.Or(c.CacheCheck, 5*time.Minute)
 	c.MaxWALBytes, c.MaxImportBytes = cmp.Or(c.MaxWALBytes, 256<<20), cmp.Or(c.MaxImportBytes, 2<<30)
-	var err error
 	c.Dir, err = filepath.Abs(c.Dir)
 	return c, err
 }
 
-type byteCount int64
-
-func (n byteCount) String() string { return fmt.Sprintf("%d bytes", int64(n)) }
+func notNegative[T ~int64](field string, value T) error {
+	if value < 0 {
+		return &tenure.InvalidError{Field: "Config." + field, Value: fmt.Sprint(value), Bound: "positive, or 0 for the default"}
+	}
+	return nil
+}
 
 // A Store opens the databases of a [durable.Store] on this host, and caches their files
 // between tenures. Its methods can be called concurrently.
@@ -165,11 +160,11 @@ func (s *Store) tick() {
 
 func (s *Store) checkCache() {
 	// Age needs no backend, so an outage must not delay it.
-	s.cache.evict(func(_ string, _ durable.Position, age time.Duration) bool { return age > s.config.CacheAge })
+	s.cache.evict(func(e *entry) bool { return time.Since(e.info.ModTime()) > s.config.CacheAge })
 	ctx, cancel := context.WithTimeout(s.life, s.config.CacheAge)
 	defer cancel()
-	s.cache.evict(func(key string, p durable.Position, _ time.Duration) bool {
-		resumable, err := s.logs.Resumable(ctx, key, p)
+	s.cache.evict(func(e *entry) bool {
+		resumable, err := s.logs.Resumable(ctx, e.Key, e.Position)
 		return err == nil && !resumable
 	})
 }
@@ -196,9 +191,6 @@ func (s *Store) withImage(ctx context.Context, key string, f func(context.Contex
 		} else if err != nil {
 			s.cache.keep(key, m)
 		}
-	}
-	if errors.Is(err, syscall.ENOSPC) { // let the next attempt use the cache's space
-		s.cache.evict(func(string, durable.Position, time.Duration) bool { return true })
 	}
 	return err
 }
