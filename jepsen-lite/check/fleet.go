@@ -66,7 +66,7 @@ func reigns(h *history.History, key string, from, to time.Duration) []string {
 		}
 		owner := r.Owner
 		if owner == "" {
-			owner = "somebody"
+			owner = "an unknown owner"
 		}
 		out = append(out, fmt.Sprintf("%s epoch %d of %s: first request at %s, last response at %s, %d responses", r.Key, r.Epoch, owner, at(r.From), at(r.To), r.Answers))
 	}

@@ -177,7 +177,7 @@ func (t *attempt) lateWrite(ctx context.Context) error {
 // reopenByPausing moves the keys away from every possible successor in turn.
 func (t *attempt) reopenByPausing(ctx context.Context, resumeVictim nemesis.Heal) error {
 	for i, r := range t.others {
-		resume, err := t.inject(ctx, plan.Fault{Kind: plan.PauseHolder, Targets: []string{r.Name}})
+		resume, err := t.hold(ctx, r, nil)
 		if err == nil && i == 0 {
 			err = t.wake(ctx, resumeVictim)
 		}
@@ -216,7 +216,7 @@ func (t *attempt) overlap(ctx context.Context) error {
 		nemesis.Sleep(ctx, min(opened.took, t.ttl)/time.Duration(len(owned)))
 	}
 	// A short pause keeps the successor at those stages.
-	proceed, err := t.inject(ctx, plan.Fault{Kind: plan.PauseHolder, Targets: []string{opened.through.Name}})
+	proceed, err := t.hold(ctx, opened.through, nil)
 	if err != nil {
 		return err
 	}
@@ -259,7 +259,11 @@ func (t *attempt) crash(ctx context.Context) error {
 	writers := t.burst(ctx, t.others)
 	if t.may(plan.Reset) {
 		peers := slices.Concat(names(t.others), slices.Sorted(maps.Keys(t.cfg.Relays)))
-		if _, err := t.inject(ctx, plan.Fault{Kind: plan.Reset, Targets: links([]string{t.victim.Name}, peers)}); err != nil {
+		heal, err := t.inject(ctx, plan.Fault{Kind: plan.Reset, Targets: links([]string{t.victim.Name}, peers)})
+		if err == nil {
+			err = heal(ctx)
+		}
+		if err != nil {
 			return err
 		}
 		nemesis.Sleep(ctx, burstTime)
@@ -287,6 +291,7 @@ func (t *attempt) burst(ctx context.Context, forwarders []Replica) *stream {
 // freeze pauses the victim with writes in flight, and returns the keys that it owns.
 // Relays to stores hold those writes until resume is called.
 func (t *attempt) freeze(ctx context.Context, forwarders []Replica) (resume nemesis.Heal, owned []string, err error) {
+	idle := listFiles(t.victim.Shared)
 	writers := t.burst(ctx, forwarders)
 	self := []string{t.victim.Name}
 	release := func(context.Context) error { return nil }
@@ -296,7 +301,7 @@ func (t *attempt) freeze(ctx context.Context, forwarders []Replica) (resume neme
 			return nil, nil, err
 		}
 	}
-	proceed, err := t.inject(ctx, plan.Fault{Kind: plan.PauseHolder, Targets: self})
+	proceed, err := t.hold(ctx, t.victim, idle)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -365,15 +370,37 @@ func (t *attempt) stream(ctx context.Context, do request, keys []string, through
 
 func (t *attempt) may(kind string) bool { return slices.Contains(t.kinds, kind) }
 
-// inject injects a fault and records it. The fault lasts until the first call of the
-// returned function, or until [attempt.finish].
+// inject injects a kill or a link fault. It lasts until the first call of the returned
+// function, or until [attempt.finish].
 func (t *attempt) inject(ctx context.Context, f plan.Fault) (nemesis.Heal, error) {
-	id := t.NextID()
-	t.Record(history.Event{Kind: history.Fault, F: f.Kind, ID: id, Targets: f.Targets, Msg: t.scenario})
-	undo, err := t.take(ctx, &f)
+	take := t.Take
+	if f.OfLinks() {
+		take = (&nemesis.Nemesis{Links: t.relays}).StrikeLinks
+	}
+	id := t.record(f.Kind, f.Targets)
+	undo, err := take(ctx, &f, f.Targets)
 	if err != nil {
 		return nil, fmt.Errorf("%s of %s: %w", f.Kind, f.Targets, err)
 	}
+	return t.healOnce(id, undo), nil
+}
+
+// hold is inject for a pause. Unlike a random pause, it sends no probe and queues no writes.
+func (t *attempt) hold(ctx context.Context, r Replica, idle listing) (nemesis.Heal, error) {
+	if err := t.pause(ctx, r, idle); err != nil {
+		return nil, fmt.Errorf("pause %s: %w", r.Name, err)
+	}
+	id := t.record(plan.PauseHolder, []string{r.Name})
+	return t.healOnce(id, func(ctx context.Context) error { return t.cfg.Adapter.Resume(ctx, r) }), nil
+}
+
+func (t *attempt) record(kind string, targets []string) (id uint64) {
+	id = t.NextID()
+	t.Record(history.Event{Kind: history.Fault, F: kind, ID: id, Targets: targets, Msg: t.scenario})
+	return id
+}
+
+func (t *attempt) healOnce(id uint64, undo nemesis.Heal) nemesis.Heal {
 	healed := false
 	heal := func(ctx context.Context) error {
 		if healed {
@@ -383,23 +410,8 @@ func (t *attempt) inject(ctx context.Context, f plan.Fault) (nemesis.Heal, error
 		defer t.Record(history.Event{Kind: history.Heal, ID: id})
 		return undo(ctx)
 	}
-	if f.Kind == plan.Reset {
-		return heal, heal(ctx)
-	}
 	t.heals = append(t.heals, heal)
-	return heal, nil
-}
-
-func (t *attempt) take(ctx context.Context, f *plan.Fault) (nemesis.Heal, error) {
-	switch {
-	case f.OfLinks():
-		return (&nemesis.Nemesis{Links: t.relays}).StrikeLinks(ctx, f, f.Targets)
-	case f.Kind == plan.PauseHolder:
-		// Unlike a random pause, this one sends no probe and queues no writes.
-		r := t.named(f.Targets[0])
-		return func(ctx context.Context) error { return t.cfg.Adapter.Resume(ctx, r) }, t.cfg.Adapter.Pause(ctx, r)
-	}
-	return t.Take(ctx, f, f.Targets)
+	return heal
 }
 
 // finish heals the remaining faults and waits for the requests in flight.

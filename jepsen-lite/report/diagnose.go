@@ -174,14 +174,14 @@ func (d *diagnoser) bySuccessor(op *history.Op) bool {
 func (d *diagnoser) lateWrite(lost, read *history.Op) *history.Span {
 	var successorHad history.Set
 	for _, op := range d.byKey[read.Invoke.Key] {
-		if op.Invoke.F == history.List && op.Outcome == history.OK && op.Return < read.Call && op.Call > lost.Call {
+		if op.Invoke.F == history.List && op.Outcome == history.OK && op.Return < read.Call && op.Call >= lost.Call {
 			successorHad = op.Complete.Values
 		}
 	}
 	for i := range d.Faults {
 		s := &d.Faults[i]
 		if d.long(s) && s.From <= lost.Return && lost.Return <= s.To && slices.ContainsFunc(d.byKey[read.Invoke.Key], func(op *history.Op) bool {
-			inFlight := op.Invoke.F == history.Put && op.Call <= s.From+d.Terms.TTL/10 && op.Answered() > lost.Return
+			inFlight := op.Invoke.F == history.Put && op.Call <= s.From+d.Terms.TTL/10 && op.Return > lost.Return
 			return inFlight && read.Complete.Values.Has(op.Invoke.Value) && !successorHad.Has(op.Invoke.Value)
 		}) {
 			return s

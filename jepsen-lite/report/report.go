@@ -215,7 +215,10 @@ func (r *Report) HTML(w io.Writer) error {
 		Coverage   []check.Covered
 		Injected   string
 		Checkers   map[string]check.Checker
-	}{r, r.history.Terms, tl, len(r.history.Ops), len(r.history.Faults), tl.end.Seconds(), r.coverage(), r.injected(), byName()})
+		Findings   []check.Finding
+		Summary    []string
+		Fleet      bool
+	}{r, r.history.Terms, tl, len(r.history.Ops), len(r.history.Faults), tl.end.Seconds(), r.coverage(), r.injected(), byName(), r.findings(), r.summary(), r.isFleet()})
 }
 
 func byName() map[string]check.Checker {

@@ -44,7 +44,11 @@ func (r *Report) summary() []string {
 	return lines
 }
 
-func (r *Report) isFleet() bool { return r.history.Terms.Arena == plan.Fleet }
+// isFleet reports whether the history is that of a service's clients.
+func (r *Report) isFleet() bool {
+	ops := r.history.Ops
+	return r.history.Terms.Arena == plan.Fleet || len(ops) > 0 && ops[0].Invoke.F == history.Put
+}
 
 // notes returns the distinct messages of the notes of one kind.
 func (r *Report) notes(f string) (messages []string) {

@@ -25,12 +25,13 @@ func (r *Report) Text(w io.Writer) error {
 		line("%s", text)
 	}
 	line("")
-	for _, x := range r.Explanations {
-		if r.isFleet() {
-			x.Around, x.Replay = nil, ""
-			fmt.Fprintln(&b, x)
-			break
-		}
+	explained := r.Explanations
+	if r.isFleet() && len(explained) > 0 {
+		first := slices.MinFunc(explained, func(a, b check.Explanation) int { return cmp.Compare(a.To, b.To) })
+		first.Around, first.Replay = nil, ""
+		explained = []check.Explanation{first}
+	}
+	for _, x := range explained {
 		fmt.Fprintln(&b, x)
 	}
 	for _, f := range r.findings() {

@@ -10,6 +10,7 @@ import (
 
 	"example.com/tenure/jepsen-lite/check"
 	"example.com/tenure/jepsen-lite/history"
+	"example.com/tenure/jepsen-lite/plan"
 )
 
 // What one page bears. What is cut is said on it.
@@ -29,6 +30,7 @@ const (
 // All lengths are in pixels.
 type timeline struct {
 	Width, Height, Top int
+	BarHeight          int
 	Ticks              []tick
 	Bands              []band // faults, behind the lanes
 	Faults             []bar  // the same, by name, in rows above the lanes
@@ -72,10 +74,22 @@ func (r *Report) timeline() *timeline {
 	h := r.history
 	tl := &timeline{end: lastOfRun(h)}
 	tl.Width = min(mostWidth, max(leastWidth, int(tl.end.Seconds()*perSecond)))
+	if r.isFleet() && tl.end < 2*time.Minute {
+		tl.Width = leastWidth // the whole run fits on the first screen
+	}
 	tl.scale = float64(tl.Width) / float64(max(1, tl.end))
 	tl.ticks()
 	rows := tl.faults(h)
-	tl.Top = 34 + rows*faultHeight + 22
+	tl.Top, tl.BarHeight = 34+rows*faultHeight+22, 18
+	if r.isFleet() {
+		tl.Top, tl.BarHeight = tl.Top-18, trackHeight-2
+		height := tl.replicaLanes(h, r.Explanations)
+		tl.Height = tl.Top + height + 4
+		for i, v := range r.Explanations {
+			tl.Marks = append(tl.Marks, mark{X: tl.x(v.To), W: 1.5, Y: tl.Top, H: height, ID: fmt.Sprintf("v%d", i+1), Title: v.Sentence})
+		}
+		return tl
+	}
 	tl.leaders(h)
 	tl.lanes(h, r.Explanations)
 	tl.Height = tl.Top + len(tl.Lanes)*laneHeight + 8
@@ -120,6 +134,11 @@ func (tl *timeline) faults(h *history.History) int {
 	var rows []float64 // where each row's last fault and its text end
 	for _, s := range h.Faults {
 		text := s.Event.F + " " + short(s.Event.Targets)
+		if h.Terms.Arena == plan.Fleet && !strings.Contains(text, ">") && s.Event.F != history.Stall {
+			text = cmp.Or(s.Event.Msg, "random") // the replica's row shows the rest
+		} else if h.Terms.Arena == plan.Fleet {
+			text = s.Event.F
+		}
 		x, w := tl.x(s.From), tl.w(s.From, s.To)
 		tl.band(x, w)
 		row := slices.IndexFunc(rows, func(end float64) bool { return end <= x })
@@ -236,8 +255,7 @@ func (tl *timeline) marks(violations []check.Explanation) {
 	}
 }
 
-// ownership returns the bars of each key: tenures as holders told them, or what
-// is known of a fleet's from its answers.
+// ownership returns the bars of each key: tenures as holders told them.
 func (tl *timeline) ownership(h *history.History) map[string][]bar {
 	bars := make(map[string][]bar)
 	for key, tenures := range check.Tenures(h) {
@@ -245,13 +263,6 @@ func (tl *timeline) ownership(h *history.History) map[string][]bar {
 			b := tl.owned(t.Owner, t.Epoch, t.From, t.To)
 			b.Title = fmt.Sprintf("%s held %s at epoch %d from %v to %v: %d grants, %d passes of the gate, %d acknowledgements",
 				t.Owner, t.Key, t.Epoch, t.From, t.To, len(t.Holds), len(t.Gates), len(t.Acks))
-			bars[key] = append(bars[key], b)
-		}
-	}
-	for key, reigns := range check.ReignsOf(h) {
-		for _, r := range reigns {
-			b := tl.owned(r.Owner, r.Epoch, r.From, r.To)
-			b.Title = fmt.Sprintf("%s served %s at epoch %d from %v to %v: %d responses", r.Owner, r.Key, r.Epoch, r.From, r.To, r.Answers)
 			bars[key] = append(bars[key], b)
 		}
 	}

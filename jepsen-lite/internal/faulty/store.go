@@ -15,7 +15,7 @@ import (
 // a store across a network.
 const (
 	requestTime = 3 * time.Millisecond
-	restoreTime = 30 * time.Millisecond // to download and replay a copy
+	restoreTime = 100 * time.Millisecond // to download and replay a copy
 )
 
 var errSealed = errors.New("a successor has sealed the key")

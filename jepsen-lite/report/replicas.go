@@ -1,0 +1,112 @@
+package report
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"example.com/tenure/jepsen-lite/check"
+	"example.com/tenure/jepsen-lite/history"
+)
+
+const (
+	trackHeight  = 15
+	mostTracks   = 8 // keys in each replica's row
+	mostReplicas = 16
+	unknownOwner = "not reported"
+)
+
+// replicaLanes draws a user's service with one row per replica. A row has a track for the
+// replica's faults and one for each key, so tenures that overlap are in different rows.
+// It returns the height of the rows.
+func (tl *timeline) replicaLanes(h *history.History, violations []check.Explanation) int {
+	reigns, owners := check.ReignsOf(h), knownOwners(h)
+	ownerOf := func(r *check.Reign) string { return cmp.Or(r.Owner, owners[keyEpoch{r.Key, r.Epoch}], unknownOwner) }
+	first := make(map[keyEpoch]time.Duration) // a request can wait long for its tenure to begin
+	for i := range h.Ops {
+		if op := &h.Ops[i]; op.Outcome == history.OK {
+			id := keyEpoch{op.Invoke.Key, op.Complete.Epoch}
+			first[id] = min(cmp.Or(first[id], op.Return), op.Return)
+		}
+	}
+	keys := tl.trackKeys(reigns, violations)
+	names := make(map[string]bool)
+	for i := range h.Ops {
+		names[h.Ops[i].Invoke.Node] = true
+	}
+	for _, key := range keys {
+		for _, r := range reigns[key] {
+			names[ownerOf(r)] = true
+		}
+	}
+	rows := slices.SortedFunc(maps.Keys(names), func(a, b string) int {
+		return cmp.Or(cmp.Compare(rank(a != unknownOwner), rank(b != unknownOwner)), cmp.Compare(a, b))
+	})
+	if len(rows) > mostReplicas {
+		tl.Cut = append(tl.Cut, fmt.Sprintf("%d of %d replicas are not drawn", len(rows)-mostReplicas, len(rows)))
+		rows = rows[:mostReplicas]
+	}
+	height := (len(keys)+1)*trackHeight + 6
+	for i, name := range rows {
+		l := lane{Y: tl.Top + i*height, Key: name}
+		for _, s := range h.Faults {
+			if slices.Contains(s.Event.Targets, name) && len(l.Bars) < mostFaults {
+				l.Bars = append(l.Bars, bar{
+					X: tl.x(s.From), W: tl.w(s.From, s.To), Y: float64(l.Y + 3), Colour: faultColours[s.Event.F], Full: strings.TrimSuffix(s.Event.F, "-holder"), Title: describe(&s),
+				})
+			}
+		}
+		for track, key := range keys {
+			for _, r := range reigns[key] {
+				if ownerOf(r) == name && len(l.Bars) < mostBars/len(rows) {
+					from := max(r.From, first[keyEpoch{key, r.Epoch}])
+					l.Bars = append(l.Bars, bar{
+						X: tl.x(from), W: tl.w(from, r.To), Y: float64(l.Y + 3 + (track+1)*trackHeight), Colour: keyColours[track],
+						Full:  fmt.Sprintf("%s @%s", key, lastDigits(r.Epoch)),
+						Title: fmt.Sprintf("%s served %s at epoch %d from %v to %v: %d responses", name, key, r.Epoch, from, r.To, r.Answers),
+					})
+				}
+			}
+		}
+		if len(l.Bars) >= mostBars/len(rows) {
+			tl.Cut = append(tl.Cut, "some tenures of "+name+" are not drawn")
+		}
+		tl.Lanes = append(tl.Lanes, l)
+	}
+	return len(rows) * height
+}
+
+var (
+	faultColours = map[string]string{"pause-holder": "#f0b46a", "kill-holder": "#b9bec5"}
+	keyColours   = [mostTracks]string{"#a6cee3", "#b2df8a", "#cab2d6", "#f3e98b", "#8dd3c7", "#d9c3a5", "#bcc6f2", "#f7cde4"}
+)
+
+// trackKeys returns the keys to draw: those with violations, or else all, as far as they fit.
+func (tl *timeline) trackKeys(reigns map[string][]*check.Reign, violations []check.Explanation) []string {
+	var keys []string
+	for _, v := range violations {
+		if reigns[v.Key] != nil && !slices.Contains(keys, v.Key) {
+			keys = append(keys, v.Key)
+		}
+	}
+	if len(keys) == 0 {
+		keys = slices.Collect(maps.Keys(reigns))
+	}
+	slices.Sort(keys)
+	keys = keys[:min(len(keys), mostTracks)]
+	if len(keys) < len(reigns) {
+		tl.Cut = append(tl.Cut, fmt.Sprintf("%d of %d keys are not drawn", len(reigns)-len(keys), len(reigns)))
+	}
+	return keys
+}
+
+// lastDigits shortens an epoch to the digits that differ within a run.
+func lastDigits(epoch uint64) string {
+	if epoch < 1000 {
+		return fmt.Sprint(epoch)
+	}
+	return fmt.Sprintf("…%03d", epoch%1000)
+}
