@@ -1,19 +1,20 @@
-// Package jepsenlite puts clusters under faults and checks that a key has at
-// most one owner.
+// Package jepsenlite injects faults into a service or a lease cluster, and checks that
+// each key has at most one owner and that no acknowledged write is lost.
 //
-// A plan (package plan) says what is to happen, an arena (package virtual or
-// process) makes it happen and writes a history (package history), checkers
-// (package check) judge the history, and a report (package report) tells what
-// they found. [RunPlan] does all of it for one plan.
-//
-// [Run] is for the tests of a service: it does the same to a fleet of the
-// service's own replicas (package fleet), which an adapter of six methods
-// drives. It sees what the fleet's clients see, and nothing else.
+// [Run] tests your own service from a Go test. You supply a [Fleet], an adapter that
+// starts replicas and sends them writes and reads:
 //
 //	func TestUnderFaults(t *testing.T) {
-//		jepsenlite.Run(t, jepsenlite.Config{Fleet: &myFleet{}, TTL: 5 * time.Second})
+//		jepsenlite.Run(t, jepsenlite.Config{Fleet: &myFleet{}, TTL: 2 * time.Second})
 //	}
 //
-// It needs loopback, and on it what the adapter does; no privilege. The page
-// docs/guides/fault-testing.md has a whole adapter.
+// A run first aims faults at owners. For example, it pauses an owner with writes in
+// flight, waits for a takeover, resumes the old owner, and reopens and reads the keys.
+// Random faults follow. The checks see only what clients see. A run needs loopback
+// networking and no privileges. See docs/guides/fault-testing.md for a complete adapter,
+// and for the command that tests an HTTP service without one.
+//
+// [RunPlan] tests Tenure itself. Package plan generates a schedule of faults, package
+// virtual or process runs it, package history records it, package check evaluates the
+// history, and package report presents the result.
 package jepsenlite

@@ -21,25 +21,25 @@ import (
 	"example.com/tenure/jepsen-lite/virtual"
 )
 
-// The names of files in a run's folder, besides those of package report.
+// The files in a run's directory, in addition to those of package report.
 const (
 	PlanFile    = "plan.json"
 	HistoryFile = "history.jsonl"
 	LogFolder   = "log"  // a file for each node and replica
-	DataFolder  = "data" // a folder for each node, where nodes are processes
+	DataFolder  = "data" // a directory for each node, in the process arena
 )
 
-// Options say where a run goes and what stands in its history.
+// Options configure the output of [RunPlan] and [RunFleet].
 type Options struct {
-	Dir    string    // is made; must not hold a run yet
-	Out    io.Writer // is told the plan first, progress while it goes, and the verdict last
-	Commit string    // of the product, if it is known
+	Dir    string    // is created if necessary; must not hold a run yet
+	Out    io.Writer // receives the plan and progress, and from RunPlan the report
+	Commit string    // of Tenure, if known; RunPlan records it
 	Replay string    // the command that runs the plan again
 }
 
-// RunPlan carries a plan out and judges it. An error says why there is no
-// judgement, and not what was found: that is in the report. For the arena of
-// processes the program's main function has to begin as package process says.
+// RunPlan runs a plan against Tenure and checks its history. Violations are in the
+// report; an error means that there is no verdict. For the process arena, the program's
+// main function must start as package process describes.
 func RunPlan(t *testing.T, p *plan.Plan, o Options) (*report.Report, error) {
 	if err := p.Validate(); err != nil {
 		return nil, err
@@ -105,8 +105,8 @@ func inProcesses(ctx context.Context, p *plan.Plan, o Options, w *history.Writer
 	return err
 }
 
-// Judge checks a history and tells what the checkers found. With a folder it
-// writes the reports into it, and makes it if it does not exist.
+// Judge checks the history at path and writes the text report to out. Unless dir is
+// empty, it also writes the report's files there, and creates dir if necessary.
 func Judge(path, dir string, out io.Writer) (*report.Report, error) {
 	h, err := history.ReadFile(path)
 	if err != nil {

@@ -30,44 +30,42 @@ import (
 	"example.com/tenure/jepsen-lite/report"
 )
 
-// The words of a user's own fleet, see package fleet.
+// The types of an adapter. Package fleet documents their fields and methods.
 type (
-	// A Fleet is what is tested, behind six methods.
+	// A Fleet adapts the service under test. It has six methods.
 	Fleet = fleet.Adapter
-	// A Replica is one of the fleet as it has to be started.
+	// A Replica describes how to start one replica.
 	Replica = fleet.Replica
-	// A Peer is a replica as another one has to reach it.
+	// A Peer describes how one replica reaches another.
 	Peer = fleet.Peer
-	// An Ack says who acknowledged a write.
+	// An Ack identifies the tenure that served a request.
 	Ack = fleet.Ack
-	// Values are what a read found.
+	// Values is the result of a read.
 	Values = fleet.Values
-	// Processes are replicas that are processes: four of the six methods.
+	// Processes implements Start, Kill, Pause and Resume for local processes.
 	Processes = fleet.Processes
 )
 
-// ErrRefused marks a write that was surely not done and never will be.
+// ErrRefused marks a write that had no effect and never will.
 var ErrRefused = fleet.ErrRefused
 
-// FleetFaults returns the names of all kinds of faults that can strike a fleet.
+// FleetFaults returns the kinds of faults that [Config.Faults] accepts.
 func FleetFaults() []string { return plan.KindsOf(plan.Fleet) }
 
-// What the environment says counts more than the [Config], so that CI and a
-// person can change a run without an edit.
+// These environment variables override the [Config] in [Run].
 const (
 	EnvSeed     = "JEPSENLITE_SEED"     // Config.Seed
 	EnvDuration = "JEPSENLITE_DURATION" // Config.Duration, such as 5m
 	EnvDir      = "JEPSENLITE_DIR"      // Config.Dir
-	EnvPlan     = "JEPSENLITE_PLAN"     // the plan.json of an earlier run, which is carried out again
+	EnvPlan     = "JEPSENLITE_PLAN"     // the plan.json of a run to replay
 )
 
-// A Config says which fleet [Run] tests, and how. Only Fleet and TTL have to be
-// given.
+// A Config describes the service that [Run] tests. Only Fleet and TTL are required.
 type Config struct {
 	Fleet    Fleet
 	Replicas int      // 1 to 9, default 3; they are named r1, r2, ...
-	Ports    int      // at which each replica listens: 1 to 9, default 1
-	Keys     []string // that are written to, default k1 to k4
+	Ports    int      // per replica: 1 to 9, default 1
+	Keys     []string // default k1 to k4
 
 	// Relays names the other servers that replicas use, as HOST:PORT. A replica that
 	// dials the address in [Replica.Relays] instead gets network faults on that link.
@@ -75,38 +73,36 @@ type Config struct {
 	// treated as a store, whose relay holds a paused owner's writes in flight.
 	Relays map[string]string
 
-	// TTL is that of the fleet's leases: how long faults have to stand to
-	// matter goes by it.
+	// TTL is the TTL of the service's leases. It determines how long faults last.
 	TTL time.Duration
 	// Duration is about how long faults are injected, default 30 s. It includes the
-	// aimed scenarios, which wait for takeovers and can take longer. Starting the
-	// fleet and its recovery come on top.
+	// aimed scenarios, which wait for takeovers and can take longer. It excludes
+	// startup and the final recovery.
 	Duration time.Duration
-	// Available is how soon after the last fault every key has to take a write
-	// again, default three TTLs and 10 s.
+	// Available limits each aimed takeover, and the time after the last fault until
+	// every key accepts a write. The default is three TTLs plus 10 s.
 	Available time.Duration
-	// Start is how long the fleet may take until every key takes a write for
-	// the first time, and a replica until it listens again, default a minute.
+	// Start limits the time until every key accepts its first write, and until a
+	// restarted replica listens. The default is one minute.
 	Start time.Duration
-	// Timeout is that of one request, default four TTLs, and 2 s to 30 s: a
-	// client waits for what an owner acknowledges that stood still until its
-	// lease was over.
+	// Timeout limits one request. The default is four TTLs, within 2 s to 30 s, so
+	// that a client is still waiting when a paused owner responds.
 	Timeout time.Duration
-	// Rate is how many requests are made a second, default 100.
+	// Rate is the number of requests per second during random faults, default 100.
+	// Aimed scenarios write in short bursts without a limit.
 	Rate int
 
-	// Faults are the kinds that may strike, of [FleetFaults]; default all. The
-	// aimed scenarios use all of them, and the seed selects some for random faults.
+	// Faults restricts the kinds of faults; the default is all of [FleetFaults]. Aimed
+	// scenarios use all of these kinds, and the seed selects some for random faults.
 	Faults []string
-	// Seed is what everything is drawn from; 0 draws a new one.
+	// Seed determines the plan. Zero selects a random seed.
 	Seed uint64
 
-	// Dir is where the run's folder is made and kept. By default it is a new
-	// temporary one, kept only if the test fails.
+	// Dir is where the run's directory is created and kept. By default the run uses a
+	// temporary directory, which is kept unless the verdict is valid.
 	Dir string
-	// UnknownSkips says that a run whose verdict is unknown skips the test
-	// instead of failing it: on a machine that is too busy a run may lack what
-	// its plan calls for, and then says nothing about the fleet.
+	// UnknownSkips skips the test instead of failing it if the verdict is unknown,
+	// as when a busy machine prevents a takeover.
 	UnknownSkips bool
 	// UnknownPasses lets a run whose verdict is unknown pass the test.
 	//
@@ -243,7 +239,7 @@ func (r *run) makeFolder() (err error) {
 	return err
 }
 
-// T is what a run needs of a test. A [testing.T] is one.
+// T is the part of [testing.T] that [Run] uses.
 type T interface {
 	Helper()
 	Name() string
@@ -252,12 +248,11 @@ type T interface {
 	Skipf(format string, args ...any)
 }
 
-// Run puts a fleet under faults, judges what its clients saw, and marks the
-// test as failed if that breaks a promise, if nobody can know whether it does,
-// or if the run could not be carried out. It prints the seed, progress under
-// go test -v, and a report that starts with a summary and the replay command. It blocks until
-// the fleet has been killed and nothing of the run is left, and returns the
-// report, nil if there is none.
+// Run injects faults into a service and checks what its clients observed. It fails the
+// test on a violation, on an unknown verdict, or if the run cannot finish. It logs the
+// seed, progress under go test -v, and a report that starts with a summary and the replay
+// command. Run returns after it has killed the replicas. The report is nil if the run
+// produced no history.
 func Run(t T, c Config) *report.Report {
 	t.Helper()
 	r, err := prepare(t, c)

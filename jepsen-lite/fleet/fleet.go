@@ -14,102 +14,91 @@ import (
 	"example.com/tenure/jepsen-lite/relay"
 )
 
-// ErrRefused marks, as an error that wraps it, a write that was surely not done
-// and never will be: it was refused before anybody tried. Every other error of
-// a write leaves open whether it was done.
+// ErrRefused, when wrapped, marks a write that had no effect and never will. Any
+// other error from a write means that its outcome is unknown.
 var ErrRefused = errors.New("refused")
 
-// An Adapter lets the harness drive somebody's fleet. What the fleet can't do
-// is answered with an error that wraps [errors.ErrUnsupported], always: it
-// switches off the faults and the checkers that need it.
+// An Adapter lets the harness control a service. A method that the service cannot
+// support must always return an error that wraps [errors.ErrUnsupported], which
+// disables the faults and checkers that need it.
 //
-// Its methods are called concurrently for different replicas, and Write and
-// Read also for the same one, under faults as well. They must return soon after
-// ctx ends.
+// Methods are called concurrently for different replicas, and Write and Read also
+// for the same one. They must return soon after ctx is cancelled.
 type Adapter interface {
-	// Start starts a replica, the first time or again after a Kill, on what
-	// it had on its disk. It need not wait until the replica serves.
+	// Start starts a replica, or restarts it on its existing data after Kill. It
+	// need not wait until the replica serves.
 	Start(ctx context.Context, r Replica) error
-	// Kill ends a replica without a clean shutdown, as kill -9 does, and returns
-	// when nothing of it runs any more. It may be paused. At the end of a run
-	// all are killed. An error says that it could not be ended, or that it had
-	// ended by itself.
+	// Kill stops a replica, which may be paused, as kill -9 does, and waits until it
+	// has exited. It returns an error if the replica had already exited. All
+	// replicas are killed at the end of a run.
 	Kill(ctx context.Context, r Replica) error
-	// Pause lets a replica stand still between two of its instructions, as
-	// SIGSTOP does, until Resume. Its clock goes on.
+	// Pause freezes a replica until Resume, as SIGSTOP does. Its clock keeps running.
 	Pause(ctx context.Context, r Replica) error
 	Resume(ctx context.Context, r Replica) error
 
-	// Write asks a replica, as a client of the fleet would, to add a value to
-	// those of a key. Each value is written once. nil acknowledges it: it is
-	// there for good, whatever happens. An error that wraps ErrRefused says
-	// that it is not there and never will be, any other that nobody knows.
+	// Write adds a value to a key through a replica, as a client would. Each value
+	// is written once. A nil error acknowledges the write, which must then survive
+	// every fault. See [ErrRefused] for other errors.
 	Write(ctx context.Context, r Replica, key string, value uint64) (Ack, error)
-	// Read asks a replica, as a client would, for all values of a key. It is
-	// to have all that were acknowledged before it was called.
+	// Read returns all values of a key through a replica. They must include every
+	// value that was acknowledged before the call.
 	Read(ctx context.Context, r Replica, key string) (Values, error)
 }
 
-// An Ack says who acknowledged a write.
+// An Ack identifies the tenure that served a request.
 type Ack struct {
-	// Epoch is that of the owner's tenure of the key, its fencing token. Zero
-	// if the fleet does not tell: then nobody looks for a second owner.
+	// Epoch is the lease's epoch. If it is always zero, single ownership is not checked.
 	Epoch uint64
-	// Owner is the replica that owned the key in that tenure. Empty if the
-	// fleet does not tell.
+	// Owner is the name of the replica that held that epoch, or empty if unknown.
 	Owner string
 }
 
-// Values are what a read found.
+// Values is the result of a read.
 type Values struct {
 	Ack
-	// Values may come in any order; one that is there twice comes twice.
+	// Values can be in any order. A value that is stored twice must appear twice.
 	Values []uint64
 }
 
-// A Replica is one of the fleet as it has to be started.
+// A Replica describes how to start one replica.
 type Replica struct {
 	Name   string // r1, r2, ...
-	Dir    string // its own folder, there from the start, and the same after a restart
-	Shared string // a folder that all replicas of the fleet share
-	Log    string // a file for what it has to say, over all of its incarnations
+	Dir    string // its own directory, which exists and survives restarts
+	Shared string // a directory that all replicas share
+	Log    string // a file for its output, across restarts
 
-	// Listen is where it has to listen: as many HOST:PORT as the run asks for.
+	// Listen has one HOST:PORT for each of the configured ports.
 	Listen []string
-	// Peers are all replicas, this one included.
+	// Peers lists all replicas, including this one.
 	Peers []Peer
 	// Relays has the address that this replica must dial for each server in the
 	// configuration's Relays.
 	Relays map[string]string
 }
 
-// A Peer is a replica of the fleet as another one sees it.
+// A Peer describes how one replica reaches another.
 type Peer struct {
 	Name string
-	// Listen is where the peer listens: its public addresses, the same for
-	// all who look at it.
+	// Listen has the peer's public addresses, which are the same for all replicas.
 	Listen []string
-	// Dial is where this replica, and no other, has to dial to reach the peer,
-	// for each address of Listen: a relay, at which faults strike. Of the
-	// replica itself it is the same as Listen.
+	// Dial has a relay for each address in Listen. Only this replica may dial it, and
+	// network faults are injected there. For the replica itself it equals Listen.
 	Dial []string
 }
 
-// Processes are replicas that are processes of this host. An adapter that
-// embeds it has Start, Kill, Pause and Resume, and lacks Write and Read. The
-// zero value with a Command is ready. A process is struck together with its own
-// children, unless they leave its process group; on Linux it dies with the
-// harness, however that ends.
+// Processes implements Start, Kill, Pause and Resume of an [Adapter] for local
+// processes. Embed it and set Command. Signals go to a replica's process group. On
+// Linux a replica exits with the harness, even if that is killed.
 type Processes struct {
-	// Command makes the command that runs a replica, a new one each time.
-	// Without an output of its own it writes to the replica's Log.
+	// Command returns a new command for each start of a replica. Unless it sets
+	// Stdout or Stderr, its output goes to the replica's Log.
 	Command func(r Replica) *exec.Cmd
 
 	mu      sync.Mutex
 	running map[string]*child.Child
 }
 
-// Start starts the process of a replica, which must not run.
+// Start starts the process of a replica, which must not be running.
 func (p *Processes) Start(_ context.Context, r Replica) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -136,8 +125,8 @@ func (p *Processes) Start(_ context.Context, r Replica) error {
 	return nil
 }
 
-// Kill ends the process of a replica as kill -9 does, and waits until it is
-// gone. That it had ended by itself is an error, which says how.
+// Kill sends SIGKILL to a replica and waits until it has exited. It returns an error
+// with the exit status if the replica had already exited.
 func (p *Processes) Kill(_ context.Context, r Replica) error {
 	p.mu.Lock()
 	c := p.running[r.Name]
@@ -152,12 +141,12 @@ func (p *Processes) Kill(_ context.Context, r Replica) error {
 	return c.Kill()
 }
 
-// Pause stops the process of a replica between two of its instructions.
+// Pause sends SIGSTOP to a replica.
 func (p *Processes) Pause(_ context.Context, r Replica) error {
 	return p.signal(r, (*child.Child).Stop)
 }
 
-// Resume lets the process of a replica go on.
+// Resume sends SIGCONT to a replica.
 func (p *Processes) Resume(_ context.Context, r Replica) error {
 	return p.signal(r, (*child.Child).Continue)
 }

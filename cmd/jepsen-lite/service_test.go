@@ -1,0 +1,145 @@
+package main
+
+import (
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	jepsenlite "example.com/tenure/jepsen-lite"
+	"example.com/tenure/jepsen-lite/plan"
+)
+
+func TestServiceUsage(t *testing.T) {
+	const write = "--write http://{addr}/{key} "
+	for args, want := range map[string]string{
+		write:                                   "the start command is missing",
+		"-- app":                                `--write "" must be a URL`,
+		write + "--read /notes -- app":          `--read "/notes" must be a URL`,
+		write + "--body x -- app":               "must contain {value}",
+		"--write http://{addr}/ -- app":         "must contain {key}",
+		write + "-- app {prot}":                 "unknown placeholder {prot}: use one of {addr},",
+		write + "-- app {key}":                  "unknown placeholder {key}",
+		write + "-- app {relay:db}":             "unknown placeholder {relay:db}",
+		write + "--relay db -- app":             "must be NAME=HOST:PORT",
+		write + "--relay r1=localhost:1 -- app": "invalid relays",
+		write + "--header x -- app":             "must be 'Name: value'",
+		write + "--signal all -- app":           "must be both, parent or child",
+		write + "--replicas 10 -- app":          "must be from 1 to 9",
+		write + "--faults clock -- app":         "must be partition,",
+	} {
+		var stderr strings.Builder
+		code := dispatch(append([]string{"run", "--out", t.TempDir()}, strings.Fields(args)...), environment{io.Discard, &stderr, nil})
+		if code != exitUsage || !strings.Contains(stderr.String(), want) {
+			t.Errorf("%s: exit code %d, %q; want %q", args, code, &stderr, want)
+		}
+	}
+}
+
+func TestReplicaThatExitsEndsTheRun(t *testing.T) {
+	var stderr strings.Builder
+	code := dispatch([]string{"run", "--out", t.TempDir(), "--write", "http://{addr}/{key}", "--", "sh", "-c", "exit ${status:-3}"}, environment{io.Discard, &stderr, nil})
+	if code != exitCrashed || !strings.Contains(stderr.String(), "exited unexpectedly (exit status 3): see ") {
+		t.Errorf("exit code %d, %q", code, &stderr)
+	}
+}
+
+// A key stays text in a path, a query and a JSON body.
+func TestRequestTemplates(t *testing.T) {
+	var got []string
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body)
+		got = []string{r.Method, r.URL.EscapedPath(), r.URL.Query().Get("k"), r.Header.Get("Content-Type"), r.Header.Get("Id"), string(body)}
+		w.Header().Set("Served-By", "r2")
+		io.WriteString(w, `{"lease": {"epoch": 9007199254740993}}`)
+	}))
+	defer server.Close()
+	s, err := parseService([]string{
+		"--write", "put http://{addr2}/{key}?k={key}", "--body", `{"k":"{key}","v":{value}}`, "--header", "Id: {name}-{value}",
+		"--epoch", ".lease.epoch", "--owner", "Served-By", "--", "app",
+	})
+	if err != nil || s.config.Ports != 2 || s.startsCluster {
+		t.Fatalf("%+v, %v", s, err)
+	}
+	ack, err := s.Write(t.Context(), jepsenlite.Replica{Name: "r1", Listen: []string{"", server.Listener.Addr().String()}}, `a/ "{value}+`, 7)
+	want := []string{"PUT", "/a%2F%20%22%7Bvalue%7D%2B", `a/ "{value}+`, "application/json", "r1-7", `{"k":"a/ \"{value}+","v":7}`}
+	if err != nil || ack != (jepsenlite.Ack{Epoch: 9007199254740993, Owner: "r2"}) || !slices.Equal(got, want) {
+		t.Errorf("got %q, %+v, %v; want %q", got, ack, err, want)
+	}
+}
+
+func TestParseValues(t *testing.T) {
+	for _, c := range []struct {
+		body, path string
+		want       []uint64
+		err        string
+	}{
+		{body: ""}, {body: "[]"}, {body: "{}"}, {body: "null"},
+		{body: "5\n", want: []uint64{5}},
+		{body: "1\r\n2, 2", want: []uint64{1, 2, 2}},
+		{body: `[1, "2", 2]`, want: []uint64{1, 2, 2}},
+		{body: `{"2": "b", "1": "a"}`, want: []uint64{1, 2}},
+		{body: `{"entries": [{"id": "1"}, {"id": 2}]}`, path: ".entries[].id", want: []uint64{1, 2}},
+		{body: `{"entries": null}`, path: ".entries.id"},
+		{body: `{"entries": [1]}`, err: `"entries" is not one of the written numbers`},
+		{body: `{"items": []}`, path: ".entries", err: `has no field "entries"`},
+		{body: "<html>", err: `"<html>" is not`},
+	} {
+		got, err := parseValues([]byte(c.body), c.path)
+		slices.Sort(got)
+		if !slices.Equal(got, c.want) || (err != nil) != (c.err != "") || err != nil && !strings.Contains(err.Error(), c.err) {
+			t.Errorf("%q at %q: got %v, %v; want %v, %q", c.body, c.path, got, err, c.want, c.err)
+		}
+	}
+}
+
+func FuzzParseValues(f *testing.F) {
+	f.Add(`{"a": [{"b": 1}, {"b": ["2"]}]}`, ".a.b")
+	f.Add("1 2,3", "")
+	f.Fuzz(func(t *testing.T, body, path string) {
+		if values, err := parseValues([]byte(body), path); len(values) > len(body) || err != nil && values != nil {
+			t.Errorf("got %v, %v", values, err)
+		}
+	})
+}
+
+func FuzzTemplate(f *testing.F) {
+	f.Add("PUT http://{addr}/${x}/{key}/{value}", "{name}")
+	f.Fuzz(func(t *testing.T, text, value string) {
+		if e, err := parseEndpoint(text, http.MethodGet); err == nil && (e.method == "" || !strings.HasPrefix(e.url, "http")) {
+			t.Errorf("parsed %+v", e)
+		}
+		got := variables{"key": value}.expand(text)
+		if want := len(text) + (len(value)-len("{key}"))*(strings.Count(text, "{key}")-strings.Count(text, "${key}")); len(got) != want {
+			t.Errorf("expanded to %q", got)
+		}
+	})
+}
+
+func TestReduceKeepsWhatFails(t *testing.T) {
+	cluster := plan.Draw(4, plan.Options{Kinds: []string{plan.Kill, plan.Partition}})
+	first, second := cluster.Faults[3], cluster.Faults[9]
+	got, err := reduce(cluster, func(p *plan.Plan) (bool, error) {
+		has := func(want plan.Fault) bool {
+			return slices.ContainsFunc(p.Faults, func(f plan.Fault) bool { return f.For == want.For && f.Kind == want.Kind })
+		}
+		return has(first) && has(second), p.Validate()
+	})
+	if err != nil || len(got.Faults) != 2 || got.Faults[0].At > got.TTL || time.Duration(got.Safety) != max(got.Faults[0].Ends(), got.Faults[1].Ends()) {
+		t.Errorf("got %+v, %v", got, err)
+	}
+	if cluster.Faults[3].At != first.At {
+		t.Error("the original plan was changed")
+	}
+
+	fleet := plan.Draw(1, plan.Options{Service: &plan.Service{
+		Replicas: 3, Keys: []string{"k"}, TTL: time.Second, Available: time.Second, Can: plan.KindsOf(plan.Fleet), Aimed: true,
+	}})
+	got, err = reduce(fleet, func(p *plan.Plan) (bool, error) { return slices.Contains(p.Aimed, plan.Crash), p.Validate() })
+	if err != nil || !slices.Equal(got.Aimed, []string{plan.Crash}) || len(got.Faults) > 0 || time.Duration(got.Safety) != time.Second {
+		t.Errorf("got %+v, %v", got, err)
+	}
+}

@@ -1,0 +1,86 @@
+package plan_test
+
+import (
+	"encoding/json"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"example.com/tenure/jepsen-lite/check"
+	"example.com/tenure/jepsen-lite/plan"
+)
+
+func aimed(seed uint64, ttl, duration time.Duration, can ...string) *plan.Plan {
+	o := service(3, can...)
+	o.Safety, o.Service.TTL, o.Service.Aimed, o.Service.Relays = duration, ttl, true, []string{"cluster", "store"}
+	return plan.Draw(seed, o)
+}
+
+func TestEveryAimedPlanStartsWithALateWrite(t *testing.T) {
+	relayed := 0
+	for seed := range uint64(200) {
+		ttl, duration := time.Duration(1+seed%10)*time.Second, time.Duration(1+seed)*time.Second
+		p := aimed(seed, ttl, duration, plan.KindsOf(plan.Fleet)...)
+		if len(p.Aimed) == 0 || p.Aimed[0] != plan.LateWrite || p.Coverage[check.AimedTakeovers] == 0 || p.Coverage[check.AcknowledgedPercent] == 0 {
+			t.Fatalf("seed %d: aimed %q, coverage %v", seed, p.Aimed, p.Coverage)
+		}
+		if took := p.AimedTime() + time.Duration(p.Safety); took < duration || took > duration+2*ttl+2*time.Second {
+			t.Errorf("seed %d: takes %v of %v", seed, took, duration)
+		}
+		text, err := json.Marshal(p)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if read, err := plan.Parse(text); err != nil || !reflect.DeepEqual(read, p) {
+			t.Fatalf("seed %d: read %+v, %v", seed, read, err)
+		}
+		if strings.Contains(string(text), `\u003estore`) {
+			relayed++
+		}
+	}
+	if relayed < 50 {
+		t.Errorf("%d of 200 plans disrupt the link to the store", relayed)
+	}
+}
+
+func TestScenariosUseOnlyAllowedFaults(t *testing.T) {
+	for kind, want := range map[string][]string{
+		plan.KillHolder: {plan.Crash}, plan.PauseHolder: {plan.LateWrite, plan.Overlap}, plan.Partition: {plan.LateRenewal}, plan.Slow: nil,
+	} {
+		p := aimed(1, time.Second, time.Minute, kind)
+		if got := slices.Compact(slices.Sorted(slices.Values(p.Aimed))); !slices.Equal(got, want) || !slices.Equal(p.Needs(), []string{kind}) {
+			t.Errorf("%s: aimed %q and needs %q, want %q", kind, got, p.Needs(), want)
+		}
+	}
+}
+
+func TestEditedPlansGetUsefulErrors(t *testing.T) {
+	const text = `{"version": 2, "arena": "fleet", "replicas": 3, "keys": 1, "names": ["k"],
+"ttl": "1s", "safety": "9s", "available": "9s", "relays": ["store"],
+"kinds": ["partition"], "aimed": ["crash"],
+"faults": [{"kind": "partition", "at": "1s", "for": "1s", "targets": ["r1>store"]}
+]}`
+	if _, err := plan.Parse([]byte(text)); err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct{ old, edited, want string }{
+		{"]}\n]", "]},\n]", "line 5: invalid character ']' looking for beginning of value: remove the comma before it"},
+		{"\n]}", "\n", "line 4: unexpected EOF"},
+		{`"kinds": ["partition"]`, `"kinds": 3`, "line 3: json: cannot unmarshal"},
+		{`"at"`, `"when"`, `line 4: json: unknown field "when"`},
+		{`"safety": "9s"`, `"safety": "long"`, `line 2: time: invalid duration "long"`},
+		{`"kind": "partition"`, `"kind": "half-open"`, `add it to "kinds"`},
+		{`["crash"]`, `["fire"]`, "invalid aimed[0] fire: must be late-write,"},
+		{`["store"]`, `["r2"]`, `invalid relays "r2"`},
+		{"r1>store", "r1>cache", "invalid faults[0].targets"},
+		{`"version": 2`, `"version": 1`, "invalid version 1: must be 2"},
+		{`"version": 2`, `"version": 3`, "invalid version 3"},
+		{`"replicas": 3`, `"replicas": 1`, "must be at least 2"},
+	} {
+		if _, err := plan.Parse([]byte(strings.Replace(text, c.old, c.edited, 1))); err == nil || !strings.Contains(err.Error(), c.want) {
+			t.Errorf("%q: got %v, want %q", c.edited, err, c.want)
+		}
+	}
+}

@@ -1,0 +1,162 @@
+package report_test
+
+import (
+	"encoding/json"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"example.com/tenure/jepsen-lite/check"
+	"example.com/tenure/jepsen-lite/history"
+	"example.com/tenure/jepsen-lite/report"
+)
+
+// A script builds the history of a service with a TTL of 1 s. Times are in milliseconds.
+type script struct {
+	key    string
+	events []history.Event
+}
+
+func (s *script) span(from, to time.Duration, begin, end history.Event) {
+	begin.T, end.T = from*time.Millisecond, to*time.Millisecond
+	begin.ID, end.ID = uint64(len(s.events)+1), uint64(len(s.events)+1)
+	s.events = append(s.events, begin, end)
+}
+
+// write has an unknown outcome if owner is empty.
+func (s *script) write(from, to time.Duration, owner string, epoch, value uint64) {
+	end := history.Event{Kind: history.OK, Owner: owner, Epoch: epoch}
+	if owner == "" {
+		end = history.Event{Kind: history.Info, Msg: "connection refused"}
+	}
+	s.span(from, to, history.Event{Kind: history.Invoke, F: history.Put, Node: "r3", Key: s.key, Value: value}, end)
+}
+
+func (s *script) read(at time.Duration, owner string, epoch uint64, values ...uint64) {
+	s.span(at, at+1, history.Event{Kind: history.Invoke, F: history.List, Node: "r3", Key: s.key},
+		history.Event{Kind: history.OK, Owner: owner, Epoch: epoch, Values: history.SetOf(values...)})
+}
+
+func (s *script) report(t *testing.T, coverage map[string]int) *report.Report {
+	t.Helper()
+	terms := &history.Terms{Arena: "fleet", TTL: time.Second, Replay: "again", Coverage: coverage}
+	var text strings.Builder
+	for _, e := range append(append([]history.Event{{Kind: history.Run, Terms: terms}}, s.events...), history.Event{T: time.Minute, Kind: history.End}) {
+		if err := json.NewEncoder(&text).Encode(e); err != nil {
+			t.Fatal(err)
+		}
+	}
+	h, err := history.Parse(strings.NewReader(text.String()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return report.New(h, check.Judge(h))
+}
+
+func summaryOf(t *testing.T, r *report.Report) (summary, rest string) {
+	t.Helper()
+	var text strings.Builder
+	if err := r.Text(&text); err != nil {
+		t.Fatal(err)
+	}
+	summary, rest, _ = strings.Cut(text.String(), "\n\n")
+	return summary, rest
+}
+
+// paused returns a script in which r1 is paused from 1 s to 3 s.
+func paused() *script {
+	s := &script{key: "k"}
+	s.span(1000, 3000, history.Event{Kind: history.Fault, F: "pause-holder", Targets: []string{"r1"}}, history.Event{Kind: history.Heal})
+	return s
+}
+
+// mistakes has the history of each mistake, by a part of its explanation.
+var mistakes = map[string]func(*script){
+	"Check the epoch in the store": func(s *script) {
+		s.write(990, 3010, "", 0, 2)
+		s.write(2100, 2110, "r2", 2, 3)
+		s.read(2200, "r2", 2, 1, 3)
+		s.read(4500, "r1", 3, 1, 2)
+	},
+	"Seal before you read": func(s *script) {
+		s.write(990, 3010, "r1", 1, 2)
+		s.read(3500, "r2", 2, 1)
+	},
+	"acknowledged before it is stored": func(s *script) {
+		s.write(980, 990, "r1", 1, 2)
+		s.read(2200, "r2", 2, 1)
+	},
+	"Drop caches with the lease": func(s *script) {
+		s.write(2100, 2110, "r2", 2, 2)
+		s.read(4500, "r1", 3, 1)
+	},
+	"served after its lease expired": func(s *script) {
+		s.write(2100, 2110, "r2", 2, 2)
+		s.read(3010, "r1", 1, 1)
+	},
+	"without an idempotency key": func(s *script) {
+		s.write(990, 2200, "r2", 2, 2)
+		s.read(2300, "r2", 2, 1, 2)
+		s.events[len(s.events)-1].Twice = history.SetOf(2)
+	},
+}
+
+func TestSummaryNamesTheMistake(t *testing.T) {
+	all := paused()
+	for likely, play := range mistakes {
+		s := paused()
+		all.key = likely
+		for _, s := range []*script{s, all} {
+			s.write(10, 20, "r1", 1, 1)
+			play(s)
+		}
+		summary, rest := summaryOf(t, s.report(t, nil))
+		for _, want := range []string{likely, "1. k ", " (epoch ", "after:  pause-holder of r1 from 1.00s to 3.00s", "replay: again"} {
+			if !strings.Contains(summary, want) {
+				t.Errorf("the summary lacks %q:\n%s", want, summary)
+			}
+		}
+		if strings.Contains(rest, `"kind"`) || strings.Contains(rest, "linear") {
+			t.Errorf("the report has raw history or a checker that cannot apply:\n%s", rest)
+		}
+	}
+	if summary, _ := summaryOf(t, all.report(t, nil)); strings.Count(summary, "\n") >= 15 || !strings.Contains(summary, "\n3. ") {
+		t.Errorf("want three mistakes in at most 15 lines:\n%s", summary)
+	}
+}
+
+func TestStarvedRunIsUnknown(t *testing.T) {
+	for acknowledged, want := range map[uint64]string{5: "UNKNOWN", 33: "VALID"} {
+		s := paused()
+		for v := uint64(1); v <= 100; v++ {
+			if s.write(1500, 1600, "", 0, 100+v); v <= acknowledged { // failures during a fault do not count
+				s.write(10, 20, "r1", 1, v)
+			} else {
+				s.write(10, 20, "", 0, v)
+			}
+		}
+		summary, rest := summaryOf(t, s.report(t, map[string]int{check.AcknowledgedPercent: 10}))
+		if !strings.HasPrefix(summary, want) || strings.Contains(summary, "connection refused") != (want == "UNKNOWN") ||
+			!strings.Contains(rest, fmt.Sprint("acknowledged_percent ", acknowledged, " ")) {
+			t.Errorf("%d%% acknowledged, want %s:\n%s\n%s", acknowledged, want, summary, rest)
+		}
+	}
+}
+
+func TestPageStartsWithARowPerReplica(t *testing.T) {
+	s := paused()
+	s.write(10, 20, "r1", 1, 1)
+	mistakes["served after its lease expired"](s)
+	var page strings.Builder
+	if err := s.report(t, nil).HTML(&page); err != nil {
+		t.Fatal(err)
+	}
+	rest := page.String()
+	for _, want := range []string{">r1</text>", ">r2</text>", ">r3</text>", "r1 served k at epoch 1", "<h2>Violations</h2>"} {
+		var found bool
+		if _, rest, found = strings.Cut(rest, want); !found {
+			t.Fatalf("%q is missing or out of order", want)
+		}
+	}
+}
