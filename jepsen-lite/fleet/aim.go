@@ -38,10 +38,10 @@ type aimer struct {
 func (a *Arena) aim(ctx context.Context, p *plan.Plan) error {
 	m := &aimer{target: newTarget(a), rng: rand.New(rand.NewPCG(p.Seed, 0x61696d)), ttl: time.Duration(p.TTL), limit: time.Duration(p.Available)}
 	m.next = a.replicas[m.rng.IntN(len(a.replicas))]
-	late := time.Now().Add(p.AimedTime() * 4 / 3)
+	start, planned := time.Now(), p.AimedTime()
 	achieved := make(map[string]bool)
 	for _, name := range p.Aimed {
-		if achieved[name] && time.Now().After(late) {
+		if achieved[name] && time.Since(start) > planned*4/3 {
 			m.Record(history.Event{Kind: history.Note, Msg: "skipped a repetition of " + name + ": the run is behind schedule"})
 			continue
 		}
@@ -57,6 +57,10 @@ func (a *Arena) aim(ctx context.Context, p *plan.Plan) error {
 		case name != plan.LateRenewal: // which a plan does not require
 			m.Record(history.Event{Kind: history.Note, F: history.Achieved, Msg: name})
 		}
+	}
+	if took := time.Since(start); planned > 0 && took > 2*planned {
+		m.Record(history.Event{Kind: history.Note, F: history.NotAchieved, Msg: fmt.Sprintf(
+			"short races: the scenarios took %v instead of about %v, so the machine may be overloaded", took.Round(time.Second), planned.Round(time.Second))})
 	}
 	return nil
 }
@@ -226,8 +230,8 @@ func (t *attempt) overlap(ctx context.Context) error {
 	return proceed(ctx)
 }
 
-// lateRenewal finds an owner that serves after its lease has expired. A delay of 30% of
-// the TTL exceeds the usual margin, and still lets renewals succeed.
+// lateRenewal finds an owner that serves after its lease has expired. A delay of 32% of
+// the TTL exceeds the usual margin, but not the usual timeout of a renewal.
 func (t *attempt) lateRenewal(ctx context.Context) error {
 	peers := names(t.others)
 	if _, ok := t.cfg.Relays[plan.ClusterRelay]; ok {
@@ -235,7 +239,7 @@ func (t *attempt) lateRenewal(ctx context.Context) error {
 	}
 	self := []string{t.victim.Name}
 	if t.may(plan.Slow) {
-		if _, err := t.inject(ctx, plan.Fault{Kind: plan.Slow, Targets: links(peers, self), Delay: plan.Duration(t.ttl * 3 / 10)}); err != nil {
+		if _, err := t.inject(ctx, plan.Fault{Kind: plan.Slow, Targets: links(peers, self), Delay: plan.Duration(t.ttl * 32 / 100)}); err != nil {
 			return err
 		}
 		nemesis.Sleep(ctx, t.ttl/2)
@@ -266,7 +270,8 @@ func (t *attempt) crash(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		nemesis.Sleep(ctx, burstTime)
+		nemesis.Sleep(ctx, burstTime) // forwarders back off
+		writers.awaitSteady(ctx, t.ttl/2)
 	}
 	t.noteEpochs()
 	if _, err := t.inject(ctx, plan.Fault{Kind: plan.KillHolder, Targets: []string{t.victim.Name}}); err != nil {
@@ -283,7 +288,7 @@ func (t *attempt) crash(ctx context.Context) error {
 func (t *attempt) burst(ctx context.Context, forwarders []Replica) *stream {
 	through := append(slices.Repeat([]Replica{t.victim}, directWriters), forwarders...)
 	s := t.stream(ctx, t.write, t.keys, through, 0)
-	persistAll(ctx, t.write, t.keys, through[directWriters-1:], t.ttl, t.ttl/2) // until the keys are open
+	s.awaitSteady(ctx, t.ttl/2)
 	nemesis.Sleep(ctx, burstTime+time.Duration(t.rng.Int64N(int64(burstTime))))
 	return s
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"example.com/tenure/jepsen-lite/nemesis"
@@ -34,15 +35,17 @@ func (a *Arena) except(r Replica) []Replica {
 
 // A stream repeats requests in the background.
 type stream struct {
-	stop     context.CancelFunc // sends no more requests, and leaves those in flight open
-	cancel   context.CancelFunc // also cancels those in flight
-	finished sync.WaitGroup
+	stop      context.CancelFunc // sends no more requests, and leaves those in flight open
+	cancel    context.CancelFunc // also cancels those in flight
+	finished  sync.WaitGroup
+	clients   int64
+	successes atomic.Int64
 }
 
 // repeat starts a client for every key and every entry of through. Each client waits
 // for gap between its requests.
 func repeat(ctx context.Context, do request, keys []string, through []Replica, gap time.Duration) *stream {
-	s := new(stream)
+	s := &stream{clients: int64(len(keys) * len(through))}
 	ctx, s.cancel = context.WithCancel(ctx)
 	sending, stop := context.WithCancel(ctx)
 	s.stop = stop
@@ -53,12 +56,22 @@ func repeat(ctx context.Context, do request, keys []string, through []Replica, g
 					wait = gap
 					if _, err := do(ctx, r, key); err != nil {
 						wait = max(gap, retryWait)
+					} else {
+						s.successes.Add(1)
 					}
 				}
 			})
 		}
 	}
 	return s
+}
+
+// awaitSteady waits up to limit for as many further successes as there are clients.
+func (s *stream) awaitSteady(ctx context.Context, limit time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	for want := s.successes.Load() + s.clients; s.successes.Load() < want && nemesis.Sleep(ctx, 10*time.Millisecond); {
+	}
 }
 
 // close waits up to grace for the requests in flight, and cancels the rest.

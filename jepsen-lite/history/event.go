@@ -95,11 +95,11 @@ const newestVersion = 2
 // turn, or for its disk. What happens meanwhile has a cause.
 const Stall = "stall"
 
-// What F says of a [Note] about an aimed scenario. Msg starts with the scenario's name.
+// What F says of a [Note] about an aimed scenario.
 const (
 	TakenOver   = "taken-over"   // another replica took over Key, which Node had served at Epoch
-	Achieved    = "achieved"     // a required scenario had its takeover, and its keys were read
-	NotAchieved = "not-achieved" // Msg says why
+	Achieved    = "achieved"     // a required scenario had its takeover, and its keys were read; Msg is its name
+	NotAchieved = "not-achieved" // Msg says what was not tested, and why
 )
 
 // What F says of a tenant of a fleet.

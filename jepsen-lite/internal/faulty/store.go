@@ -14,8 +14,8 @@ import (
 // The store has the files KEY.copy.EPOCH and KEY.seal.EPOCH. The delays are those of
 // a store across a network.
 const (
-	requestTime = 3 * time.Millisecond
-	restoreTime = 100 * time.Millisecond // to download and replay a copy
+	requestTime = 10 * time.Millisecond
+	restoreTime = 60 * time.Millisecond // to download and replay a copy
 )
 
 var errSealed = errors.New("a successor has sealed the key")
