@@ -11,7 +11,7 @@ import (
 // and has no goroutine.
 type batcher[T any] struct {
 	run     func(context.Context, []T) error
-	lanes   int // how many batches can run concurrently
+	lanes   int // how many batches with waiters can run concurrently
 	maxSize int // of the calls in one batch
 
 	mu      sync.Mutex
@@ -52,7 +52,7 @@ func (b *batcher[T]) join(call T, size int) *batch[T] {
 		b.queue = append(b.queue, &batch[T]{ctx: ctx, cancel: cancel, done: make(chan struct{})})
 		if b.running < b.lanes {
 			b.running++
-			go b.drain()
+			go b.runNext()
 		}
 	}
 	last := b.queue[len(b.queue)-1]
@@ -70,8 +70,11 @@ func (b *batcher[T]) leave(left *batch[T]) {
 	}
 }
 
-func (b *batcher[T]) drain() {
-	for next := b.pop(); next != nil; next = b.pop() {
+// runNext passes its lane on when the batch ends or its last waiter leaves. A driver that
+// ignores the cancellation on a dead connection thus blocks no later call.
+func (b *batcher[T]) runNext() {
+	if next := b.pop(); next != nil {
+		context.AfterFunc(next.ctx, b.runNext)
 		next.err = b.run(next.ctx, next.calls)
 		next.cancel()
 		close(next.done)

@@ -188,6 +188,24 @@ func TestCancelledReadFailsNoOther(t *testing.T) {
 	})
 }
 
+// Some drivers ignore a cancellation until a dead connection times out.
+func TestHungCheckBlocksNoLaterOne(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newRemote()
+		log, _ := open(t, b, 1)
+		check := func() error {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			return log.Check(ctx)
+		}
+		b.inject(func(context.Context, string, func() error) error { time.Sleep(time.Minute); return errDisk })
+		wantError(t, check(), context.DeadlineExceeded)
+		b.heal()
+		wantError(t, check(), nil)
+		time.Sleep(time.Minute)
+	})
+}
+
 func TestLocalReadsTrustTheGate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, lease, options := newRemote(), scenario.Lease(t, 1), newOptions()
