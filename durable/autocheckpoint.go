@@ -49,7 +49,11 @@ func (l *Log) checkpointAtClose() {
 	if l.options.Snapshot == nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), closeWait)
+	wait := closeWait
+	if l.Tenures() >= maxRuns {
+		wait = longTimeout // an exit or a takeover may have cut off every earlier attempt
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), wait)
 	defer cancel()
 	if l.takeCheckpointSlot(ctx) == nil && (!l.startClosingCheckpoint() || l.takeCheckpointSlot(ctx) == nil) {
 		<-l.checkpointSlot

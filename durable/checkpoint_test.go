@@ -213,6 +213,26 @@ func TestSlowCheckpointOutlivesClose(t *testing.T) {
 	}
 }
 
+// A program that exits after Close cuts off every checkpoint that takes longer than Close.
+func TestCloseFinishesAnOverdueCheckpoint(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newRemote()
+		durable.WriteRuns(t, b.Backend, "k", 1000)
+		b.inject(func(_ context.Context, name string, call func() error) error {
+			if strings.HasPrefix(name, "Put snap") {
+				time.Sleep(time.Second)
+			}
+			return call()
+		})
+		log := mustOpen(t, durable.New(b), 1001, withSnapshots(new(scenario.State)))
+		add(t, log, "x")
+		if must(t, log.Close()); log.Tenures() != 0 {
+			t.Errorf("%d tenures remain after Close", log.Tenures())
+		}
+		time.Sleep(time.Minute)
+	})
+}
+
 // A reader that ends early because its state was freed must not replace the records.
 func TestSnapshotReadAfterCloseIsDiscarded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
