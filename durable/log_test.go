@@ -240,6 +240,7 @@ func (m *heapMeter) Read(p []byte) (int, error) { return m.Write(p) }
 func (m *heapMeter) Write(p []byte) (int, error) {
 	if m.bytes += uint64(len(p)); m.bytes >= m.next {
 		var stats runtime.MemStats
+		synctest.Wait() // the garbage of a read that overlaps the collection would count as live
 		runtime.GC()
 		runtime.ReadMemStats(&stats)
 		m.peak, m.next = max(m.peak, stats.HeapAlloc), m.bytes+8<<20
@@ -251,6 +252,10 @@ func TestReplayAndCheckpointsStream(t *testing.T) {
 	if testing.Short() {
 		t.Skip("writes 128 MiB")
 	}
+	synctest.Test(t, testReplayAndCheckpointsStream)
+}
+
+func testReplayAndCheckpointsStream(t *testing.T) {
 	const size = 64 << 20
 	b, meter := durable.Dir(t.TempDir()), new(heapMeter)
 	meter.Write(nil)
