@@ -163,9 +163,9 @@ func (l *Log) writeSegment(number uint64, s segment) error {
 	if err := l.store.put(ctx, object{epoch: l.lease.Epoch(), number: number}, encodeSegment(s)); err != nil {
 		return err
 	}
-	err := l.checkSeal(ctx)
+	h, _, err := l.readOwnHead(ctx)
 	if errors.Is(err, ErrSealed) {
-		_ = l.store.sweep(ctx) // the segment may have arrived after an Erase; Sweep retries
+		_ = l.store.deleteObsolete(ctx, h) // the segment may have arrived after an Erase; Sweep retries
 	}
 	return err
 }

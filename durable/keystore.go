@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 )
 
@@ -114,33 +115,16 @@ func (k keyStore) deleteObsolete(ctx context.Context, h head) error {
 }
 
 func (k keyStore) deleteWhere(ctx context.Context, unused func(object) bool) error {
-	var names []string
-	for name, err := range k.backend.List(ctx, k.id) {
-		if err != nil {
-			return err
+	return k.inBatches(ctx, func(names []string) error {
+		names = slices.DeleteFunc(names, func(name string) bool {
+			o, ok := parseObject(name)
+			return !ok || !unused(o)
+		})
+		if len(names) == 0 {
+			return nil
 		}
-		if o, ok := parseObject(name); ok && unused(o) {
-			names = append(names, name)
-		}
-		if len(names) == deleteBatch {
-			if err := k.backend.Delete(ctx, k.id, names); err != nil {
-				return err
-			}
-			names = nil
-		}
-	}
-	if len(names) == 0 {
-		return nil
-	}
-	return k.backend.Delete(ctx, k.id, names)
-}
-
-func (k keyStore) sweep(ctx context.Context) error {
-	h, _, err := k.readHead(ctx)
-	if err != nil {
-		return err
-	}
-	return k.deleteObsolete(ctx, h)
+		return k.backend.Delete(ctx, k.id, names)
+	})
 }
 
 func sleep(ctx context.Context, d time.Duration) error {

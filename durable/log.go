@@ -76,7 +76,7 @@ func (l *Log) check(ctx context.Context) error {
 	return l.lease.AssertHeld()
 }
 
-func (l *Log) checkSeal(ctx context.Context) error {
+func (l *Log) checkSeal(ctx context.Context, _ []struct{}) error {
 	_, _, err := l.readOwnHead(ctx)
 	return err
 }
@@ -136,7 +136,8 @@ func (l *Log) reportBacklogLocked() {
 //
 // With [Options.Snapshot], it writes a checkpoint if the next owner would otherwise
 // replay more than a few batches. A checkpoint that takes over 250 ms continues in the
-// background, from a copy of the snapshot.
+// background, from a copy of the snapshot; after 1,000 tenures without one, Close waits
+// 30 s. The state must stay intact until Close returns.
 //
 // Close returns the failure that broke the Log, or else the error of the last automatic
 // checkpoint before the call, unless a later one has succeeded.

@@ -54,7 +54,7 @@ func TestS3TransientErrors(t *testing.T) {
 	for _, flaky := range []*flakyHTTP{
 		{status: 409, code: "ConditionalRequestConflict"},
 		{status: 503, code: "SlowDown"},
-		{status: 429, code: "TooManyRequests"}, // the SDK does not retry it
+		{status: 429, code: "TooManyRequests"},              // the SDK does not retry it
 		{status: 500, code: "InternalError", applied: true}, // the SDK's retry gets 412
 	} {
 		t.Run(flaky.code, func(t *testing.T) {
