@@ -34,6 +34,7 @@ func (r *Results) WriteChart(path, machine string) error {
 	fmt.Fprintf(&b, "<h1>Tenure against its peers</h1>\n<p>%s</p>\n<p>%s</p>\n", html.EscapeString(HowToRead), html.EscapeString(machine))
 	height := groupGap
 	for _, g := range all {
+		g.drawCurve(&b)
 		height += groupGap + rowHeight*len(g.results)
 	}
 	fmt.Fprintf(&b, "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"%d\" height=\"%d\">\n", chartWidth, height)

@@ -78,6 +78,8 @@ var All = []Workload{
 	{"fleet", false, (*Bench).fleet},
 	{"request", false, (*Bench).request},
 	{"demand", false, (*Bench).demand},
+	{"service", false, (*Bench).service},
+	{"overload", false, (*Bench).overload},
 	{"drain", false, (*Bench).drain},
 	{"scale-3", false, (*Bench).scaleFew},
 	{"scale-100", false, (*Bench).scaleMany},

@@ -30,7 +30,7 @@ func startReplicas(n int, spec replica.Spec) (replicas, error) {
 	var starting sync.WaitGroup
 	for i := range n {
 		spec := spec
-		spec.Addr = addrs[i]
+		spec.Addr, spec.Index = addrs[i], i
 		starting.Go(func() { all[i], errs[i] = replica.Start(spec) })
 	}
 	starting.Wait()

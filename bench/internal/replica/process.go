@@ -31,6 +31,12 @@ const (
 	Plain      = "net/http"
 	Proxy      = "reverse-proxy"       // httputil.ReverseProxy with its defaults
 	TunedProxy = "reverse-proxy-tuned" // with pooled buffers and enough idle connections
+	Overloaded = "overloaded"          // on-demand tenants that are slow to open
+
+	// These serve the API of examples/notes.
+	Notes           = "notes"
+	NotesLocalReads = "notes-local-reads"
+	Stateless       = "stateless"
 )
 
 // A Spec describes a replica.
@@ -39,7 +45,12 @@ type Spec struct {
 	Fleet   string
 	Addr    string   // also its name
 	Servers []string // the lease cluster, or a proxy's backend
-	Tenants int      // for Listed
+	Tenants int      // for Listed; MaxOpen for Overloaded
+
+	// For the API of examples/notes:
+	Index      int // of this replica's node in Servers
+	Dir, Store string
+	Idle       time.Duration
 }
 
 // TenantName returns the name of a listed tenant.

@@ -35,15 +35,9 @@ func Serve(argument string) (err error) {
 	}
 	reports := json.NewEncoder(os.Stdout)
 	os.Stdout = os.Stderr // libraries print there
-	if s.listener, err = net.Listen("tcp", s.Addr); err != nil {
+	if err := s.start(); err != nil {
 		return err
 	}
-	handler, err := s.handler()
-	if err != nil {
-		return err
-	}
-	s.mux.Handle("POST /t/{tenant}", handler)
-	go http.Serve(s.listener, &s.mux) // the load generator reports a failure
 	for queries := json.NewDecoder(os.Stdin); ; {
 		var q query
 		if err := queries.Decode(&q); err == io.EOF {
@@ -63,6 +57,23 @@ func Serve(argument string) (err error) {
 	}
 }
 
+func (s *service) start() (err error) {
+	if s.System == Notes || s.System == NotesLocalReads {
+		return s.notes() // package service has its own server
+	}
+	if s.listener, err = net.Listen("tcp", s.Addr); err != nil {
+		return err
+	}
+	var handler http.Handler
+	if s.System == Stateless {
+		err = s.stateless()
+	} else if handler, err = s.handler(); err == nil {
+		s.mux.Handle("POST /t/{tenant}", handler)
+	}
+	go http.Serve(s.listener, &s.mux) // the load generator reports a failure
+	return err
+}
+
 func (s *service) handler() (http.Handler, error) {
 	switch s.System {
 	case OnDemand:
@@ -75,6 +86,8 @@ func (s *service) handler() (http.Handler, error) {
 		return s.tenure(fleet.Fixed(names...))
 	case Etcd, EtcdFenced:
 		return s.etcd()
+	case Overloaded:
+		return s.overloaded()
 	case ProtoActor:
 		return s.protoActor()
 	case Plain:

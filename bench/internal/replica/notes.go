@@ -1,0 +1,137 @@
+package replica
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"iter"
+	"maps"
+	"net/http"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"example.com/tenure/durable"
+	"example.com/tenure/durable/remote/postgres"
+	"example.com/tenure/durable/remote/s3"
+	"example.com/tenure/fleet"
+	"example.com/tenure/holder"
+	"example.com/tenure/node"
+	tenureservice "example.com/tenure/service"
+)
+
+// S3Delay is added to every S3 request, as the latency of S3 Standard.
+const S3Delay = 30 * time.Millisecond
+
+// A notebook is a tenant of examples/notes.
+type notebook struct {
+	log   *durable.Log
+	notes map[string]string
+}
+
+func (n *notebook) apply(_ uint64, record []byte) error { return json.Unmarshal(record, &n.notes) }
+func (n *notebook) restore(r io.Reader) error           { return json.NewDecoder(r).Decode(&n.notes) }
+
+func (n *notebook) snapshot() (io.Reader, error) {
+	data, err := json.Marshal(n.notes)
+	return bytes.NewReader(data), err
+}
+
+func putNote(_ http.ResponseWriter, r *http.Request, n *notebook) error {
+	text, err := io.ReadAll(r.Body)
+	if err != nil {
+		return err
+	}
+	record, err := json.Marshal(map[string]string{r.PathValue("id"): string(text)})
+	if err == nil {
+		_, err = n.log.Append(r.Context(), record)
+	}
+	return err
+}
+
+func listNotes(w http.ResponseWriter, r *http.Request, n *notebook) error {
+	var notes map[string]string
+	if err := n.log.Read(r.Context(), func(uint64) error { notes = maps.Clone(n.notes); return nil }); err != nil {
+		return err
+	}
+	return json.NewEncoder(w).Encode(notes)
+}
+
+// notes serves the API of examples/notes with package service and an embedded node.
+func (s *service) notes() error {
+	options := &tenureservice.Options{
+		ID: fmt.Sprint("r", s.Index), HTTP: s.Addr, Data: s.Dir, Store: s.Store, Logger: hclog.NewNullLogger(),
+		Schemes: durable.Schemes{"postgres": postgres.Open, "s3": openDistantS3},
+	}
+	for i, addr := range s.Servers {
+		options.Peers = append(options.Peers, node.Peer{ID: fmt.Sprint("r", i), Addr: addr})
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	r, err := tenureservice.Start(ctx, s.Fleet, options)
+	if err != nil {
+		return err
+	}
+	f, err := tenureservice.Join(ctx, r, fleet.Config[*notebook]{
+		Tenants: fleet.OnDemand(fleet.Demand{Idle: s.Idle}),
+		Open: func(ctx context.Context, tenant string, lease *holder.Lease) (n *notebook, err error) {
+			n = &notebook{notes: map[string]string{}}
+			n.log, err = r.Store().Open(ctx, tenant, lease, durable.Options{
+				Create: true, Apply: n.apply, Snapshot: n.snapshot, Restore: n.restore, LocalReads: s.System == NotesLocalReads,
+			})
+			if err == nil {
+				s.opened.Add(1)
+			}
+			return n, err
+		},
+		Close: func(n *notebook) error { defer s.closed.Add(1); return n.log.Close() },
+	})
+	if err != nil {
+		return err
+	}
+	s.mux.Handle("PUT /notes/{tenant}/{id}", f.Handle(fleet.PathValue("tenant"), putNote))
+	s.mux.Handle("GET /notes/{tenant}", f.Handle(fleet.PathValue("tenant"), listNotes))
+	s.mux.HandleFunc("GET /metrics", func(w http.ResponseWriter, _ *http.Request) { _ = r.Store().WriteMetrics(w) })
+	go r.Serve(context.Background(), &s.mux) // the load generator reports a failure
+	return nil
+}
+
+func openDistantS3(ctx context.Context, url string) (durable.Backend, func() error, error) {
+	backend, close, err := s3.Open(ctx, url)
+	return distant{backend}, close, err
+}
+
+// distant delays each call of a backend by S3Delay.
+type distant struct{ durable.Backend }
+
+func (d distant) Head(ctx context.Context, id string) ([]byte, string, error) {
+	time.Sleep(S3Delay)
+	return d.Backend.Head(ctx, id)
+}
+
+func (d distant) Swap(ctx context.Context, id, old string, data []byte) (string, error) {
+	time.Sleep(S3Delay)
+	return d.Backend.Swap(ctx, id, old, data)
+}
+
+func (d distant) Put(ctx context.Context, id, name string, data []byte) error {
+	time.Sleep(S3Delay)
+	return d.Backend.Put(ctx, id, name, data)
+}
+
+func (d distant) Get(ctx context.Context, id, name string) ([]byte, error) {
+	time.Sleep(S3Delay)
+	return d.Backend.Get(ctx, id, name)
+}
+
+func (d distant) List(ctx context.Context, id string) iter.Seq2[string, error] {
+	time.Sleep(S3Delay)
+	return d.Backend.List(ctx, id)
+}
+
+func (d distant) Delete(ctx context.Context, id string, names []string) error {
+	time.Sleep(S3Delay)
+	return d.Backend.Delete(ctx, id, names)
+}

@@ -1,0 +1,49 @@
+package replica
+
+import (
+	"context"
+	"encoding/json"
+	"io"
+	"net/http"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+)
+
+// StatelessTable creates the table of the stateless service.
+const StatelessTable = `CREATE TABLE notes (tenant text COLLATE "C", id text COLLATE "C", body text NOT NULL, PRIMARY KEY (tenant, id))`
+
+// stateless serves the API of examples/notes from PostgreSQL, with one prepared statement
+// per request and as many connections as a Tenure replica has.
+func (s *service) stateless() error {
+	config, err := pgxpool.ParseConfig(s.Store)
+	if err != nil {
+		return err
+	}
+	config.MaxConns = 16
+	db, err := pgxpool.NewWithConfig(context.Background(), config)
+	if err != nil {
+		return err
+	}
+	s.mux.HandleFunc("PUT /notes/{tenant}/{id}", func(w http.ResponseWriter, r *http.Request) {
+		text, err := io.ReadAll(r.Body)
+		if err == nil {
+			_, err = db.Exec(r.Context(), `INSERT INTO notes VALUES ($1, $2, $3) ON CONFLICT (tenant, id) DO UPDATE SET body = excluded.body`,
+				r.PathValue("tenant"), r.PathValue("id"), string(text))
+		}
+		if err != nil {
+			http.Error(w, err.Error(), http.StatusServiceUnavailable)
+		}
+	})
+	s.mux.HandleFunc("GET /notes/{tenant}", func(w http.ResponseWriter, r *http.Request) {
+		var id, text string
+		notes := map[string]string{}
+		rows, _ := db.Query(r.Context(), `SELECT id, body FROM notes WHERE tenant = $1`, r.PathValue("tenant")) // ForEachRow returns the error
+		if _, err := pgx.ForEachRow(rows, []any{&id, &text}, func() error { notes[id] = text; return nil }); err != nil {
+			http.Error(w, err.Error(), http.StatusServiceUnavailable)
+			return
+		}
+		_ = json.NewEncoder(w).Encode(notes)
+	})
+	return nil
+}
