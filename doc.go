@@ -1,7 +1,17 @@
-// Package tenure is the vocabulary of a lease cluster that a fleet of service
-// replicas embeds. It keeps one promise: a key has at most one owner at a time.
+// Package tenure defines the types and errors of Tenure, an embedded lease cluster that
+// keeps each tenant of a service on at most one replica at a time.
 //
-// The words used everywhere:
+// # Where to start
+//
+//   - [example.com/tenure/service] runs a production replica in three calls.
+//   - [example.com/tenure/fleet] places and wakes tenants, forwards requests and runs alarms.
+//   - [example.com/tenure/durable] stores a tenant's log on files, PostgreSQL or S3.
+//   - [example.com/tenure/durable/sqlitedb] gives each tenant a SQLite database.
+//   - [example.com/tenure/lock] and [example.com/tenure/holder] provide locks and leases.
+//   - [example.com/tenure/node] and [example.com/tenure/client] run and reach the cluster.
+//   - [example.com/tenure/jepsen-lite] tests your service under faults.
+//
+// # Terms
 //
 //   - A key is what is owned, typically a tenant.
 //   - An owner is one process incarnation of a replica.
@@ -16,6 +26,8 @@
 //   - The gate is the synchronous check in a holder's write path.
 //   - Durable copies of a key that were written under its forgotten epoch or
 //     an earlier one are dead.
+//
+// # Leases
 //
 // The package imports nothing of the module. The state machine is in package
 // fsm, the replicated store in package node, and the holder's side, with the
