@@ -90,6 +90,18 @@ type Config[T any] struct {
 	// appears in the [Status], the metrics and the log, and has no other effect.
 	Check func(ctx context.Context) error
 
+	// NextAlarm, if set, returns the time of a tenant's earliest pending work, or the
+	// zero time. Keep the schedule in the tenant's own data. NextAlarm runs when each
+	// request ends, before the response leaves, so it should be cheap. If it fails, or
+	// the cluster cannot record an earlier time, the request fails like one whose Sync did.
+	NextAlarm func(ctx context.Context, t T) (time.Time, error)
+	// Alarm does the work that is due, and removes it from the schedule. It runs like a
+	// background request at or after that time, and wakes a sleeping tenant. Calls do
+	// not overlap within a tenure, but a request may have just changed the schedule.
+	// After a failure it is repeated, with a backoff from 1 s to 1 hour, so an effect
+	// outside the tenant needs an idempotency key.
+	Alarm func(ctx context.Context, t T) error
+
 	// Patience is how long a request waits for its tenant, and how long Close may take.
 	// Running requests get 80% of it to finish before a close. Streams get that time only
 	// while the tenant can still be served. 0 is DefaultPatience.
@@ -160,7 +172,7 @@ func (c Config[T]) validate() (Config[T], error) {
 		return c, &tenure.InvalidError{Field: "patience", Value: fmt.Sprint(least), Bound: "a positive duration, as the open timeout and quiet"}
 	}
 	c.MaxOpening = cmp.Or(c.MaxOpening, DefaultMaxOpening)
-	if err := cmp.Or(validateLimit("max_opening", c.MaxOpening), validateLimit("max_closing", c.MaxClosing), validateMaxRunning(c.MaxRunning)); err != nil {
+	if err := cmp.Or(validateLimit("max_opening", c.MaxOpening), validateLimit("max_closing", c.MaxClosing), validateMaxRunning(c.MaxRunning), c.validateAlarms()); err != nil {
 		return c, err
 	}
 	if c.Close == nil {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"example.com/tenure"
+	"example.com/tenure/internal/fleet/keys"
 	"example.com/tenure/internal/fleet/state"
 	"example.com/tenure/internal/fleet/task"
 )
@@ -65,12 +66,19 @@ func (f *Fleet[T]) list(prefix string) error {
 	if f.cfg.Tenants.demand != nil {
 		table.SetOnDemand()
 	}
-	if err := state.Each(f.life, f.cfg.Cluster, prefix, func(v tenure.View) { table.List(v, now) }); err != nil {
+	var hints []string
+	err := state.Each(f.life, f.cfg.Cluster, prefix, func(v tenure.View) {
+		if table.List(v, now); keys.Split(v.Record.Key).Kind == keys.Alarm {
+			hints = append(hints, v.Record.Key)
+		}
+	})
+	if err != nil {
 		return err
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.table.Replace(table)
+	f.tenants.Alarms.Replace(hints)
 	if f.leaves() {
 		f.table.MarkLeaving(f.me)
 	}
@@ -96,6 +104,10 @@ func (f *Fleet[T]) observe(changes []tenure.Event) {
 	defer f.mu.Unlock()
 	now := time.Now()
 	for _, e := range changes {
+		if keys.Split(e.Record.Key).Kind == keys.Alarm {
+			f.tenants.Alarms.Put(e.Record)
+			continue
+		}
 		var t *state.Tenant
 		if e.Index != 0 {
 			t = f.table.Put(e.Record, now)

@@ -21,7 +21,7 @@ var dataVerb = verb{
 	summary: "list, export, verify, copy or restore the tenant data in a store",
 	help: `
 A STORE is a directory, postgres://USER@HOST/DATABASE or s3://BUCKET/PREFIX.
-URLs need a released binary. Only restore and adopt contact the cluster.
+URLs need a released binary. Only restore, adopt and wake contact the cluster.
 
   list                      each key's size, records since its snapshot, and epoch
   show [KEY]                the same for one key; without KEY, the store's identity
@@ -30,6 +30,7 @@ URLs need a released binary. Only restore and adopt contact the cluster.
   copy FROM TO              copy or back up a store while the fleet runs; repeatable
   restore KEY --from STORE  replace one tenant while the fleet runs
   adopt                     make the store the fleet's; no replica may be in the fleet
+  wake                      wake each tenant once, so that the fleet finds its alarms
 
 The exit code is 1 if a key is damaged or fails, after all others were handled.
 
@@ -70,6 +71,7 @@ var dataActions = []dataAction{
 	{"copy", []string{"FROM", "TO"}, nil, (*dataCall).copy},
 	{"restore", []string{"KEY"}, []string{"store", "from", "up-to", "fleet"}, (*dataCall).restore},
 	{"adopt", nil, []string{"store", "fleet", "empty"}, (*dataCall).adopt},
+	{"wake", nil, []string{"store", "fleet"}, (*dataCall).wake},
 }
 
 func prepareData(c *call) action {
@@ -78,7 +80,7 @@ func prepareData(c *call) action {
 	c.operand("ACTION", func(name string) error {
 		i := slices.IndexFunc(dataActions, func(a dataAction) bool { return a.name == name })
 		if i < 0 {
-			return errors.New("must be list, show, export, verify, copy, restore or adopt") // the value may be a URL
+			return errors.New("must be list, show, export, verify, copy, restore, adopt or wake") // the value may be a URL
 		}
 		chosen = dataActions[i]
 		return nil
@@ -92,7 +94,7 @@ func prepareData(c *call) action {
 		}
 		return nil
 	})
-	d.fleet = c.text(flagRow{name: "fleet", value: "NAME", usage: "restore, adopt: the fleet (default: the one that the store names)"}, tenure.ValidateKey)
+	d.fleet = c.text(flagRow{name: "fleet", value: "NAME", usage: "restore, adopt, wake: the fleet (default: the one that the store names)"}, tenure.ValidateKey)
 	d.empty = c.toggle("empty", "adopt: accept a store without keys")
 	d.where = c.place()
 	c.afterwards(func() error { return d.check(chosen, operands) })

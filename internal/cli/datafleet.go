@@ -111,6 +111,9 @@ func (d *dataCall) restore(ctx context.Context) error {
 	if stop(); err != nil {
 		return err
 	}
+	if err := wakeRestored(ctx, conn, string(fleet), key, *d.where.timeout); err != nil {
+		return fmt.Errorf("%s is restored, but its alarm waits for its next request: %w", nameCell(key), err)
+	}
 	return d.did(resultOf(info), "restored %s up to record %d, with epoch %d", nameCell(key), info.Seq, info.Epoch)
 }
 

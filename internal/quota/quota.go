@@ -50,6 +50,11 @@ func (q Quota) CheckHeadroom(records int, bytes int64) error {
 // above the limit, so that replicas can still join and drain. They also have one above
 // inherited, the records at the start of this leadership, in case the limit was lowered.
 func Admit(key string, records, inherited, limit int) error {
+	if most := limit - limit/10; limit > 0 && records >= most && keys.Split(key).Kind == keys.Alarm && IsFleetKey(key) {
+		// Removing an alarm takes a wake, which needs a record.
+		return &tenure.InvalidError{Key: key, Field: "key_count", Value: strconv.Itoa(records + 1),
+			Bound: fmt.Sprintf("at most %d for an alarm, 90%% of the cluster's key quota: raise --max-keys or the nodes' memory limit", most)}
+	}
 	inReserve := records-limit < max(limit/20, minReserve) || records-inherited < minReserve
 	if limit == 0 || records < limit || inReserve && keys.Split(key).UsesReserve() {
 		return nil

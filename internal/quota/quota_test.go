@@ -37,3 +37,16 @@ func TestLimitFollowsRecordSize(t *testing.T) {
 		t.Errorf("explicit limit %d, disabled limit %d", set, none)
 	}
 }
+
+func TestAlarmsLeaveRoomForWakes(t *testing.T) {
+	const hint = "notes/alarm/1/2-3/ann"
+	if err := Admit(hint, 899, 0, 1000); err != nil {
+		t.Errorf("below 90%%: %v", err)
+	}
+	if Admit(hint, 900, 900, 1000) == nil || Admit("notes/t/ann", 999, 0, 1000) != nil {
+		t.Error("above 90%, want a hint refused and a tenant admitted")
+	}
+	if !IsFleetKey(hint) {
+		t.Error("prune would remove a hint")
+	}
+}

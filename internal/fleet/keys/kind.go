@@ -33,6 +33,7 @@ const (
 	Opened      Kind = "opened"
 	Trial       Kind = "trial"
 	Probation   Kind = "probation"
+	Alarm       Kind = "alarm" // see package alarm
 	Store       Kind = "store" // see durable.Store.Bind
 	Order       Kind = "order"
 )
@@ -54,6 +55,7 @@ var kinds = map[Kind]traits{
 	Unserved:    {reserve: true, message: true},
 	Cordon:      {reserve: true},
 	Retired:     {reserve: true},
+	Alarm:       {message: true},
 	Store:       {reserve: true},
 	OnDemand:    {reserve: true, single: true},
 	Full:        {reserve: true, message: true},

@@ -23,10 +23,11 @@ const (
 	Open      Kind = "open"      // the tenant fails to open
 	Hung      Kind = "hung"      // a request or a callback does not return
 	Request   Kind = "request"   // the tenant's requests fail
+	Alarm     Kind = "alarm"     // the tenant's alarm, or the wake for it, fails
 )
 
 // Kinds lists the kinds, likely causes before their effects.
-var Kinds = []Kind{Store, Placement, Open, Hung, Request}
+var Kinds = []Kind{Store, Placement, Open, Hung, Request, Alarm}
 
 // A Problem is a condition that needs an operator.
 type Problem struct {

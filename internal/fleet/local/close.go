@@ -257,8 +257,14 @@ func (s *Tenants[T]) closeAndRelease(r *record[T], p *tenancy[T], t *turn) (reop
 	if r.phase != Stuck {
 		s.transition(r, Closing)
 	}
+	sleeps := r.reason == Idle || r.reason == Evicted || r.reason == Shutdown
 	s.Mu.Unlock()
-	call := s.Work.Call("Close", func() error { return s.Service.Close(p.value) })
+	call := s.Work.Call("Close", func() error {
+		if p.alarm != nil {
+			p.alarm.Close(sleeps)
+		}
+		return s.Service.Close(p.value)
+	})
 	if !call.WaitFor(s.Work.Patience) {
 		s.abandon(r, p, "Close")
 		if !call.WaitFor(s.OpenTimeout) {

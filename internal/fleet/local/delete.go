@@ -158,6 +158,9 @@ func (s *Tenants[T]) erase(name string, lease *holder.Lease) error {
 	case call.Err != nil:
 		return fmt.Errorf("erase tenant %.64q: %w", name, call.Err)
 	}
+	if err := s.dropAlarms(ctx, name, lease); err != nil { // a wake could create the tenant again
+		return &tenure.UnavailableError{Key: lease.Key(), MaybeApplied: true, Reason: "the tenant's alarms were not removed; repeat the deletion", Err: err}
+	}
 	s.Metrics.Deleted()
 	s.Mu.Lock()
 	evidence := s.Table.Suspicion(name)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"example.com/tenure/holder"
+	"example.com/tenure/internal/fleet/alarm"
 	"example.com/tenure/internal/fleet/task"
 	"example.com/tenure/internal/tenanterr"
 )
@@ -19,6 +20,7 @@ type tenancy[T any] struct {
 	opened context.Context // Open's context; it stays cancelled if the lease resumes
 	took   time.Duration   // by Open
 	value  T
+	alarm  *alarm.Tenure // nil without alarms
 
 	// ctx is cancelled when running requests have delayed the close for too long.
 	ctx    context.Context
@@ -117,7 +119,11 @@ func (s *Tenants[T]) openNow(r *record[T], lease *holder.Lease, t, admitted *tur
 		if late {
 			err = fmt.Errorf("%w: %v", errSlow, err) // not wrapped, or it would pass for an abort
 		}
-		cancel(err)
+		if cancel(err); errors.Is(err, tenanterr.ErrNoTenant) {
+			ctx, cancel := s.Work.Finishing()
+			defer cancel()
+			_ = s.dropAlarms(ctx, r.name, lease) // a hint that stays causes another attempt
+		}
 		err = s.openFailed(r.name, p.took, err) // before the release, so that no replica retries too early
 		return errors.Join(err, s.release(r, lease))
 	}
@@ -133,6 +139,7 @@ func (s *Tenants[T]) serve(r *record[T], p *tenancy[T]) {
 	r.tenancy, r.failures, p.served = p, 0, true
 	s.opens++
 	s.policy.opened(r)
+	s.startAlarm(r.name, p)
 	s.transition(r, Serving)
 	if s.stopped() {
 		s.close(r, Shutdown)

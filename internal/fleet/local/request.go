@@ -1,6 +1,7 @@
 package local
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -85,10 +86,16 @@ func (c *Request[T]) Leave() {
 // and before the response leaves. It returns the request's result. Even an error of the
 // work can reveal state, so a failure here replaces it.
 func (c *Request[T]) settle(result error) error {
-	if err := c.sync(); err != nil {
-		return err
+	if a := c.tenancy.alarm; a != nil {
+		if err := c.tenancy.lease.AssertHeld(); err != nil {
+			return err // a former owner's hint could wake a deleted tenant
+		}
+		if err := a.Settle(&c.ctx); err != nil {
+			c.tenants.log.Log(hclog.Warn, "failed to schedule a tenant's alarm", c.ctx.tenant, err)
+			result = &tenure.UnavailableError{Key: c.tenancy.lease.Key(), MaybeApplied: true, Reason: "the alarm was not scheduled", Err: &syncError{err}}
+		}
 	}
-	return result
+	return cmp.Or(c.sync(), result)
 }
 
 // sync calls Sync. One failure fails the rest of the request, so that a stream cannot

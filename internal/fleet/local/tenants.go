@@ -18,6 +18,7 @@ import (
 
 	"example.com/tenure"
 	"example.com/tenure/holder"
+	"example.com/tenure/internal/fleet/alarm"
 	"example.com/tenure/internal/fleet/crash"
 	"example.com/tenure/internal/fleet/state"
 	"example.com/tenure/internal/fleet/stats"
@@ -38,6 +39,9 @@ type Callbacks[T any] struct {
 	Sync  func(T, context.Context) error
 	Close func(T) error
 	Erase func(ctx context.Context, tenant string, lease *holder.Lease) error
+
+	NextAlarm func(context.Context, T) (time.Time, error)
+	Alarm     func(context.Context, T) error
 }
 
 // A Config connects the tenants to their replica.
@@ -53,6 +57,7 @@ type Config[T any] struct {
 	Metrics *stats.Fleet
 	Logger  hclog.Logger
 	Opened  func(tenant string, took time.Duration, err error) // after each call of Open
+	Alarms  *alarm.Scheduler                                   // nil without Service.Alarm
 
 	OpenTimeout, MoveTime time.Duration
 	MaxOpening            int
@@ -119,6 +124,9 @@ func (s *Tenants[T]) Start() {
 	s.Work.Go(s.takeOrphans)
 	s.Work.Go(s.checkLeases)
 	s.Work.Go(s.publishBacklog)
+	if s.Alarms != nil {
+		s.Work.Go(s.Alarms.Run)
+	}
 	s.policy.start()
 	s.Mu.Lock()
 	defer s.Mu.Unlock()

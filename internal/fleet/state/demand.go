@@ -45,15 +45,25 @@ func (t *Table) Mixed() bool {
 // asleep reports whether an on-demand tenant has no owner and no recent failure to open.
 func (t *Tenant) asleep() bool { return t.Abandoned() && !slices.ContainsFunc(t.Barred, (*Peer).Runs) }
 
-// OtherMode returns a live replica of the fleet whose mode is not the given one, or "".
-func OtherMode(ctx context.Context, c Lister, name string, onDemand bool) (replica string, err error) {
+// AnyMemberHas reports whether the key of a live replica of the fleet has a parameter.
+func AnyMemberHas(ctx context.Context, c Lister, name, attr string) (bool, error) {
+	t, err := readMembers(ctx, c, name)
+	return slices.ContainsFunc(t.Running(), func(p *Peer) bool { return p.Attrs.Has(attr) }), err
+}
+
+func readMembers(ctx context.Context, c Lister, name string) (*Table, error) {
 	t := NewTable(name)
-	t.OnDemand = onDemand
-	err = Each(ctx, c, t.Members(), func(v tenure.View) {
+	return t, Each(ctx, c, t.Members(), func(v tenure.View) {
 		if !v.Expired {
 			t.Put(v.Record, time.Time{})
 		}
 	})
+}
+
+// OtherMode returns a live replica of the fleet whose mode is not the given one, or "".
+func OtherMode(ctx context.Context, c Lister, name string, onDemand bool) (replica string, err error) {
+	t, err := readMembers(ctx, c, name)
+	t.OnDemand = onDemand
 	for _, p := range t.Running() {
 		if t.WrongMode(p) {
 			return p.Replica, nil

@@ -19,14 +19,19 @@ func (g *Group) Call(name string, callback func() error) *Call {
 	c := &Call{Returned: make(chan struct{})}
 	g.Go(func() {
 		defer close(c.Returned)
-		defer func() {
-			if p := recover(); p != nil {
-				c.Err = fmt.Errorf("%s panicked: %v\n%s", name, p, debug.Stack())
-			}
-		}()
-		c.Err = callback()
+		c.Err = Guard(name, callback)
 	})
 	return c
+}
+
+// Guard runs a callback in the calling goroutine, and returns a panic as its error.
+func Guard(name string, callback func() error) (err error) {
+	defer func() {
+		if p := recover(); p != nil {
+			err = fmt.Errorf("%s panicked: %v\n%s", name, p, debug.Stack())
+		}
+	}()
+	return callback()
 }
 
 // Wait waits for the callback until grace has passed since ctx was cancelled, and

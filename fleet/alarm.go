@@ -1,0 +1,82 @@
+package fleet
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"time"
+
+	"example.com/tenure"
+	"example.com/tenure/internal/fleet/alarm"
+	"example.com/tenure/internal/fleet/keys"
+	"example.com/tenure/internal/fleet/load"
+	"example.com/tenure/internal/fleet/local"
+	"example.com/tenure/internal/fleet/state"
+)
+
+// alarmsAttr is the member key parameter of a replica that wakes tenants for alarms.
+const alarmsAttr = "alarms"
+
+func (c Config[T]) validateAlarms() error {
+	if (c.Alarm == nil) != (c.NextAlarm == nil) {
+		return &tenure.InvalidError{Field: "alarm", Value: "only one of Alarm and NextAlarm", Bound: "both functions or neither"}
+	}
+	return nil
+}
+
+// newAlarms returns nil for a replica without alarms, and for a gateway.
+func newAlarms[T any](f *Fleet[T]) *alarm.Scheduler {
+	if f.cfg.Alarm == nil || f.holder == nil {
+		return nil
+	}
+	sleeps := f.cfg.Tenants.demand != nil
+	if sleeps {
+		f.attrs.Set(alarmsAttr, "1")
+	}
+	return alarm.New(alarm.Config{
+		Store: f.cfg.Cluster, Keys: f.keys, Mu: &f.mu, Work: f.work, Hints: sleeps,
+		Limit: 2 * f.cfg.MaxOpening, // so that wakes go on while other alarms run
+		Mine:  func(tenant string) bool { return f.tenants.Responsible(tenant) },
+		Do: func(ctx context.Context, tenant string, work func(context.Context) error) error {
+			err := f.Do(Background(ctx), tenant, func(ctx context.Context, _ T) error { return work(ctx) })
+			if _, moved := err.(*ElsewhereError); moved { // one that Alarm returned is wrapped
+				return alarm.ErrElsewhere
+			}
+			return err
+		},
+		Busy: local.IsBusy,
+		Report: func(tenant string, err error) {
+			if err == nil {
+				f.monitor.failures.Resolve(load.Alarm, tenant, "")
+			} else { // it must outlast the longest backoff
+				f.monitor.failures.Add(load.Failure{Kind: load.Alarm, Tenant: tenant, Err: err, Lasts: 2 * time.Hour})
+			}
+		},
+	})
+}
+
+// RebuildAlarms makes the on-demand fleet with that name wake each tenant once, as
+// background work, so that it learns when the tenant's next alarm is due. Call it after
+// you first set Config.Alarm, restore or bootstrap the cluster, or restore tenants' data.
+// durable.Store.Keys lists the tenants.
+//
+// It runs in any process, at the pace of the fleet, and returns once the last wake is
+// scheduled. It can be repeated. The error matches [errors.ErrUnsupported] if no
+// running replica has Config.Alarm.
+func RebuildAlarms(ctx context.Context, cluster Cluster, name string, tenants iter.Seq2[string, error]) error {
+	if err := validateName("name", name, 64); err != nil {
+		return err
+	}
+	supported, err := state.AnyMemberHas(ctx, cluster, name, alarmsAttr)
+	if err == nil && !supported {
+		err = fmt.Errorf("%w: no running on-demand replica has Config.Alarm", errors.ErrUnsupported)
+	}
+	if err == nil {
+		err = alarm.Rebuild(ctx, cluster, keys.Fleet(name), tenants)
+	}
+	if err != nil {
+		return fmt.Errorf("rebuild the alarms of fleet %s: %w", name, err)
+	}
+	return nil
+}

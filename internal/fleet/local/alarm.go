@@ -1,0 +1,63 @@
+package local
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"example.com/tenure"
+	"example.com/tenure/holder"
+	"example.com/tenure/internal/fleet/alarm"
+)
+
+// Responsible reports whether a request for the tenant would run on this replica, or wake
+// the tenant here. The caller holds the lock.
+func (s *Tenants[T]) Responsible(name string) bool {
+	if r := s.lookup(name); r.tenancy != nil {
+		return r.phase == Serving
+	}
+	mine, _ := s.responsible(name, s.Table.Nominee)
+	return mine
+}
+
+// IsBusy reports whether a request was refused, or timed out, for lack of capacity.
+func IsBusy(err error) bool {
+	var unavailable *tenure.UnavailableError
+	return errors.As(err, &unavailable) && (unavailable.Reason == overloaded.reason || errors.Is(err, ErrFull) || errors.Is(err, context.DeadlineExceeded))
+}
+
+// startAlarm starts the timer of a tenant that has opened. The caller holds the lock.
+func (s *Tenants[T]) startAlarm(name string, p *tenancy[T]) {
+	if s.Alarms == nil {
+		return
+	}
+	calls := alarm.Callbacks{
+		Next:  func(ctx context.Context) (time.Time, error) { return s.Service.NextAlarm(ctx, p.value) },
+		Alarm: func(ctx context.Context) error { return s.Service.Alarm(ctx, p.value) },
+	}
+	if s.Service.Sync != nil {
+		calls.Sync = func(ctx context.Context) error { return s.Service.Sync(p.value, ctx) }
+	}
+	p.alarm = s.Alarms.Opened(name, p.lease.Epoch(), calls)
+}
+
+// dropAlarms removes the hints of a tenant that does not exist. It first waits until the
+// table shows the lease, and with it every hint of an earlier tenure.
+func (s *Tenants[T]) dropAlarms(ctx context.Context, name string, lease *holder.Lease) error {
+	if s.Alarms == nil || !s.Alarms.Hints {
+		return nil
+	}
+	for {
+		s.Mu.Lock()
+		current, changed := s.Table.Tenant(name).Epoch >= lease.Epoch(), s.NextChange(name)
+		s.Mu.Unlock()
+		if current {
+			return s.Alarms.Drop(ctx, name, lease.Epoch())
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
