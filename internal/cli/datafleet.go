@@ -43,6 +43,9 @@ func (d *dataCall) adopt(ctx context.Context) error {
 	if err := store.Adopt(ctx, conn, fleet); err != nil {
 		return err
 	}
+	if id.Copy {
+		d.out.note("the store lacks whatever its source received after the last copy")
+	}
 	if id, err = store.Identity(ctx); err != nil {
 		return err
 	}
