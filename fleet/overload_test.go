@@ -185,9 +185,7 @@ func TestWakesBehindADeadOwner(t *testing.T) {
 		}
 		next := w.join("r2")
 		all[0].kill()
-		for len(next.Status().Replicas) < 2 || !next.Status().Replicas[0].Dead {
-			time.Sleep(100 * time.Millisecond)
-		}
+		time.Sleep(holder.DefaultTTL * 4 / 5) // it is overdue, and its tenants' leases expire in 2 s
 		var requests sync.WaitGroup
 		for _, name := range w.names {
 			requests.Go(func() { next.expect(name, 200) })
