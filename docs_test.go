@@ -135,17 +135,17 @@ func TestTestsThatTheDocumentsName(t *testing.T) {
 	}
 }
 
-// Each recovery procedure names the test or script that exercises it.
+// Each recovery procedure names the test or script that exercises it, in a comment.
 func TestRecipesWereTried(t *testing.T) {
 	_, text, _ := strings.Cut(read(t, "docs/operations/troubleshooting.md"), "\n## Recovery\n")
 	text, _, _ = strings.Cut(text, "\n## ")
 	_, text, _ = strings.Cut(text, "| --- |")
-	recipes := regexp.MustCompile(`(?m)^\| (.*) \| (.*) \| (.*) \|$`).FindAllStringSubmatch(text, -1)
+	recipes := regexp.MustCompile(`(?m)^\| (.*) \| (.*) \|$`).FindAllStringSubmatch(text, -1)
 	if len(recipes) < 10 {
 		t.Fatalf("%d recipes", len(recipes))
 	}
 	for _, r := range recipes {
-		if !testName.MatchString(r[3]) && !strings.Contains(r[3], ".txtar)") {
+		if !testName.MatchString(r[2]) && !strings.Contains(r[2], ".txtar") {
 			t.Errorf("nothing is said to have tried the recipe for %q", r[1])
 		}
 	}

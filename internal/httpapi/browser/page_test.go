@@ -6,6 +6,7 @@ import (
 	"context"
 	"flag"
 	"fmt"
+	"math/rand/v2"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -28,6 +29,7 @@ import (
 )
 
 var screenshots = flag.String("screenshots", "", "directory to write screenshots to")
+var chartTime = flag.Duration("charts", 0, "how long to let the charts fill before their screenshot")
 
 // TestPage follows an incident through a proxy that serves the page under a prefix.
 func TestPage(t *testing.T) {
@@ -51,14 +53,24 @@ func TestPage(t *testing.T) {
 	b.screenshot("offline")
 	r1, r2 := join(t, b.ctx, n, "r1"), join(t, b.ctx, n, "r2")
 	proxyDown.Store(false)
-	b.await("#fleets tr", "books 2 6 0 healthy")
+	b.await("#fleets tr", "books 2 6 0 0 healthy")
 	b.await("#offline[hidden]", "")
 	b.screenshot("cluster")
 
 	// Links lead from the cluster to a tenant.
 	b.follow("#fleets a")
-	b.await("#fleets tr", "r2 3 running")
+	b.await("#fleets tr", "r2 3 0 0 - running")
+
+	// Load and a failing tenant appear without a reload, and no secret does.
+	stop := generateLoad(b.ctx, r1, r2)
+	b.await("#state", "Fleet books needs attention State: 1 failing")
+	b.await("#problems tr", "requests fail fjord r. .* postgres://app:[*]{3}@db")
+	b.await("#busiest tbody tr:first-child", "^ ?acme r")
+	b.await(".charts rect", "")
+	time.Sleep(*chartTime)
 	b.screenshot("fleet")
+	stop()
+	b.until("a page without secrets", `!/s3cret|hop=[A-Z2-7]/.test(document.documentElement.outerHTML)`)
 	b.follow(`#fleets a[href$="r1"]`)
 	b.follow("#found a")
 	b.await("nav", "Fleet books . Replica r1 . books/t/")
@@ -74,7 +86,7 @@ func TestPage(t *testing.T) {
 	r2.Close()
 	fill(t, b.ctx, n, 100_000)
 	b.follow("h1 a")
-	b.await("#fleets tr.bad", "books 0 6 0 no replica is running, 6 unserved")
+	b.await("#fleets tr.bad", "books 0 6 0 0 no replica is running, 6 unserved")
 	b.follow("#fleets a")
 	b.screenshot("stopped")
 
@@ -108,11 +120,12 @@ func openBrowser(t *testing.T) browser {
 	}
 	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath(program), chromedp.WSURLReadTimeout(time.Minute),
 		chromedp.Flag("disable-background-networking", true), chromedp.Flag("no-proxy-server", true),
+		chromedp.Flag("disable-quic", true), chromedp.Flag("disable-component-update", true), chromedp.Flag("disable-sync", true),
 		chromedp.Flag("host-resolver-rules", "MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"))
 	if os.Geteuid() == 0 {
 		options = append(options, chromedp.NoSandbox) // it does not start as root otherwise
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), 4*time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), 4*time.Minute+*chartTime)
 	t.Cleanup(cancel)
 	ctx, cancel = chromedp.NewExecAllocator(ctx, options...)
 	t.Cleanup(cancel)
@@ -182,6 +195,26 @@ func join(t *testing.T, ctx context.Context, n *node.Node, replica string) *flee
 	}
 	t.Cleanup(func() { f.Close() })
 	return f
+}
+
+// generateLoad sends requests until stop is called. acme is hot, and fjord fails.
+func generateLoad(ctx context.Context, replicas ...*fleet.Fleet[int]) (stop func()) {
+	ctx, stop = context.WithCancel(ctx)
+	for tenant, pause := range map[string]time.Duration{"acme": 10, "birch": 100, "cedar": 200, "delta": 400, "fjord": 500} {
+		for _, f := range replicas {
+			go func() {
+				for ; ctx.Err() == nil; time.Sleep(pause * time.Millisecond) {
+					f.Do(ctx, tenant, func(context.Context, int) error {
+						if time.Sleep(rand.N(5 * time.Millisecond)); tenant == "fjord" {
+							return fmt.Errorf("%w: connect to postgres://app:s3cret@db/books: too many clients", tenure.ErrUnavailable)
+						}
+						return nil
+					})
+				}
+			}()
+		}
+	}
+	return stop
 }
 
 func openNode(t *testing.T, ctx context.Context) *node.Node {
