@@ -34,8 +34,9 @@ has restarted, or if more than 1000 tenants fail to open.
   uncordon REPLICA       let the replica have tenants again
 
 move and reopen let running requests finish, and cancel those that take too
-long. A moved tenant is not pinned: rebalancing can move it again later. Without
-the lease role, 'tenant' cannot ask the replicas for the phase and the requests.
+long. An on-demand tenant then reopens at its next request. A moved tenant is
+not pinned: rebalancing can move it again later. Without the lease role,
+'tenant' cannot ask the replicas for the phase and the requests.
 
 The exit code is 1 for an unknown fleet, replica or tenant, and if the action is
 impossible or the tenant then fails to open. --timeout applies to each page of keys.

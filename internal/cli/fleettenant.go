@@ -80,6 +80,9 @@ func (c *call) tenant(ctx context.Context, where *place, t operate.Tenant, d ope
 		c.out.note("cannot read the recent moves: %v", err)
 	}
 	moves := slices.DeleteFunc(page.Events, func(e history.Event) bool { return e.Cause == history.Gap })
+	if d.Phase == operate.Asleep && len(moves) > 0 {
+		d.Phase = "asleep"
+	}
 	if c.out.json() {
 		return c.out.object(struct {
 			operate.Detail

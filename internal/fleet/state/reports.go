@@ -109,7 +109,7 @@ func (t *Table) addReports(s *Status) {
 	}
 }
 
-// PublishedCause returns the cause of a problem that a replica has with the tenant, or "".
+// PublishedCause returns why the tenant may be unserved, as far as the keys say.
 func (t *Table) PublishedCause(tenant string) string {
 	for key, owner := range t.messages.reports {
 		if !strings.Contains(key, tenant) { // the caller may hold the lock that requests need
@@ -119,7 +119,7 @@ func (t *Table) PublishedCause(tenant string) string {
 			return report.Problem.Cause
 		}
 	}
-	return ""
+	return t.whyNoTarget()
 }
 
 // whyNoTarget returns why no running replica may be given tenants. It returns "" if one

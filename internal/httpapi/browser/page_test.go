@@ -66,7 +66,7 @@ func TestPage(t *testing.T) {
 	b.await("#state", "Fleet books needs attention State: 1 failing")
 	b.await("#problems tr", "requests fail fjord r. .* postgres://app:[*]{3}@db")
 	b.await("#busiest tbody tr:first-child", "^ ?acme r")
-	b.await(".charts rect", "")
+	b.await(".charts figure:has(rect)", "Requests.s")
 	time.Sleep(*chartTime)
 	b.screenshot("fleet")
 	stop()
