@@ -11,6 +11,7 @@ import (
 	"os/exec"
 	"os/signal"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"strings"
 	"syscall"
@@ -234,15 +235,19 @@ func reduce(p *plan.Plan, fails func(*plan.Plan) (bool, error)) (*plan.Plan, err
 	if !failed {
 		return p, err
 	}
+	var passed []plan.Plan
 	try := func(change func(*plan.Plan)) bool {
 		smaller := *p
 		smaller.Coverage, smaller.Faults = nil, slices.Clone(p.Faults) // a violation needs no coverage
 		change(&smaller)
-		if err != nil || smaller.Validate() != nil {
+		known := slices.ContainsFunc(passed, func(p plan.Plan) bool { return reflect.DeepEqual(p, smaller) })
+		if err != nil || known || smaller.Validate() != nil {
 			return false
 		}
 		if failed, err = fails(&smaller); failed {
 			p = &smaller
+		} else {
+			passed = append(passed, smaller)
 		}
 		return failed
 	}

@@ -110,18 +110,24 @@ func (d *diagnoser) diagnose(v check.Violation) diagnosis {
 
 // lost explains a read that lacks what an earlier write or read had established.
 func (d *diagnoser) lost(before, read *history.Op) diagnosis {
-	key, missing, verb := read.Invoke.Key, []uint64(nil), "acknowledged write "+fmt.Sprint(before.Invoke.Value)
+	key := read.Invoke.Key
+	var missing []uint64
 	for _, op := range d.byKey[key] {
 		if op.Invoke.F == history.Put && op.Outcome == history.OK && op.Return < read.Call && !read.Complete.Values.Has(op.Invoke.Value) {
 			missing = append(missing, op.Invoke.Value)
+			if before.Invoke.F == history.List { // an acknowledgement is the clearer proof
+				before = op
+			}
 		}
 	}
+	kind, verb, value := "acknowledged writes", "acknowledged", before.Invoke.Value
 	if before.Invoke.F == history.List {
-		missing, verb = before.Complete.Values.Without(read.Complete.Values, 1<<20), "returned them"
+		missing = before.Complete.Values.Without(read.Complete.Values, 1<<20) // W5 proves that there is one
+		kind, verb, value = "writes that had been read", "returned", missing[0]
 	}
 	out := diagnosis{
-		what: fmt.Sprintf("%s lost writes: %s", key, list(missing)),
-		how:  fmt.Sprintf("%s %s at %s; %s read without it at %s", d.who(before), verb, seconds(before.Return), d.who(read), seconds(read.Return)),
+		what: fmt.Sprintf("%s lost %s: %s", key, kind, list(missing)),
+		how:  fmt.Sprintf("%s %s %d at %s; a read from %s lacked it at %s", d.who(before), verb, value, seconds(before.Return), d.who(read), seconds(read.Return)),
 	}
 	during := d.faultBefore(before.Return, "")
 	active := during != nil && during.From <= before.Return && before.Return <= during.To
