@@ -39,10 +39,8 @@ func (f *Fleet[T]) enter(ctx context.Context, q *local.Query) (*local.Request[T]
 		return f.tenants.Enter(ctx, q)
 	}
 	var slot *running.Slot
-	if !local.IsBackground(ctx) { // leaving closes its tenant again, so it would never get both
-		q.BeforeWait = func() { slot.Release(); slot = nil } // or all waiters would start together
-	}
-	for {
+	q.BeforeWait = func() { slot.Release(); slot = nil } // or all waiters would start together
+	for first := true; ; first = false {
 		request, err := f.tenants.Enter(ctx, q)
 		if err != nil {
 			slot.Release()
@@ -54,6 +52,9 @@ func (f *Fleet[T]) enter(ctx context.Context, q *local.Query) (*local.Request[T]
 		if slot != nil {
 			request.Slot = slot
 			return request, nil
+		}
+		if first {
+			defer f.tenants.Expect(q.Tenant)()
 		}
 		request.Leave()
 		if slot, err = f.awaitSlot(ctx, q); err != nil {

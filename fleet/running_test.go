@@ -198,13 +198,15 @@ func TestMaxRunningAcrossAReopening(t *testing.T) {
 	})
 }
 
-// A background call closes its tenant when it leaves, also to wait for a slot.
+// A background call that waits for a slot keeps its tenant open, and closes it afterwards.
 func TestMaxRunningServesBackgroundCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
+		var opens, closes atomic.Int32
 		f, err := fleet.Join(t.Context(), fleet.Config[string]{
 			Name: "f", Cluster: holdertest.NewStore(nil), Replica: "r1", Clock: tenure.MonotonicClock(), MaxRunning: 1,
 			Tenants: fleet.OnDemand(fleet.Demand{}),
-			Open:    func(context.Context, string, *holder.Lease) (string, error) { return "", nil },
+			Open:    func(context.Context, string, *holder.Lease) (string, error) { opens.Add(1); return "", nil },
+			Close:   func(string) error { closes.Add(1); return nil },
 		})
 		if err != nil {
 			t.Fatal(err)
@@ -221,6 +223,14 @@ func TestMaxRunningServesBackgroundCalls(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		limitedReplica{f, t}.delay(fleet.Background(ctx), "asleep")
+		impatient, stop := context.WithTimeout(fleet.Background(ctx), time.Millisecond)
+		defer stop()
+		if err := f.Do(impatient, "refused", func(context.Context, string) error { return nil }); err == nil {
+			t.Error("a call found a free slot")
+		}
+		if time.Sleep(time.Second); opens.Load() != 3 || closes.Load() != 2 {
+			t.Errorf("%d opens and %d closes, want 3 and 2", opens.Load(), closes.Load())
+		}
 		cancel()
 		load.Wait()
 	})

@@ -78,13 +78,32 @@ func (s *Tenants[T]) Enter(ctx context.Context, q *Query) (*Request[T], error) {
 		}
 		request, changed, err = s.locate(ctx, q)
 	}
+	s.stopWaiting(r)
+	s.Mu.Unlock()
+	s.Metrics.Waited(time.Since(q.waiting))
+	return request, err
+}
+
+// Expect counts a request that waits outside Enter, so that its tenant does not go to
+// sleep meanwhile. It delays no other close.
+func (s *Tenants[T]) Expect(name string) (done func()) {
+	s.Mu.Lock()
+	defer s.Mu.Unlock()
+	r := s.record(name)
+	r.waiters.requests++
+	return func() {
+		s.Mu.Lock()
+		defer s.Mu.Unlock()
+		s.stopWaiting(r)
+	}
+}
+
+// stopWaiting ends a request's wait. The caller holds the lock.
+func (s *Tenants[T]) stopWaiting(r *record[T]) {
 	if r.waiters.requests--; r.waiters.requests == 0 {
 		s.closeBackground(r)
 		s.notify(r) // a wake that is still queued ends
 	}
-	s.Mu.Unlock()
-	s.Metrics.Waited(time.Since(q.waiting))
-	return request, err
 }
 
 // await waits for a change, at most until the query's deadline.
