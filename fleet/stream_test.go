@@ -177,3 +177,16 @@ func TestAStreamMayFinishInADrain(t *testing.T) {
 		}
 	})
 }
+
+// Middleware that recovers must not send headers that have passed neither Sync nor the gate.
+func TestAPanicDropsTheHandlersHeaders(t *testing.T) {
+	inWorld(t, 1, 1, asIs, func(w *world, all []*replica) {
+		response, panicked := all[0].call(w.names[0], func(w http.ResponseWriter, _ *http.Request, _ *book) error {
+			w.Header().Set("Set-Cookie", "session=1")
+			panic("bug")
+		})
+		if !panicked || len(response.Header()) > 0 {
+			t.Errorf("panicked: %v, header: %v", panicked, response.Header())
+		}
+	})
+}

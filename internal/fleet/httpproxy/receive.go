@@ -267,7 +267,10 @@ func (x *Exchange) identify() {
 
 // Close releases what the exchange holds. It must also run during a panic.
 func (x *Exchange) Close() {
-	x.identify() // middleware may recover and respond
+	if !x.response.streams { // middleware may recover and respond
+		x.Discard()
+	}
+	x.identify()
 	if x.body != nil {
 		x.body.close()
 	}

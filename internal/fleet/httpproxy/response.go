@@ -69,7 +69,8 @@ func (x *Exchange) Discard() {
 		panic(http.ErrAbortHandler)
 	case a.streams:
 		abort(x.w)
-	case a.inner != nil:
+	case a.inner != nil && !a.discarded:
+		a.discarded = true
 		clear(a.Header())
 		maps.Copy(a.Header(), a.before)
 		a.closeIfSpoiled()
@@ -118,6 +119,7 @@ type Response struct {
 	dropped   error // why a Write lost data; the response must not end as a complete one
 	switched  bool  // the handler has sent status 101
 	hijacked  bool
+	discarded bool
 	inner     http.ResponseWriter
 	before    http.Header // as middleware had set it
 	frozen    http.Header // see freezeHeader
