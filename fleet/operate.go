@@ -9,6 +9,7 @@ import (
 	"example.com/tenure/internal/fleet/keys"
 	"example.com/tenure/internal/fleet/load"
 	"example.com/tenure/internal/fleet/local"
+	"example.com/tenure/internal/fleet/task"
 )
 
 const (
@@ -23,10 +24,7 @@ var errReopenOrdered = errors.New("an operator asked to reopen the tenant")
 // noteOrders wakes the monitor while an order is pending. The caller holds the lock.
 func (m *monitor[T]) noteOrders() {
 	if m.f.table.HasOrders() {
-		select {
-		case m.ordered <- struct{}{}:
-		default:
-		}
+		task.Signal(m.ordered)
 	}
 }
 

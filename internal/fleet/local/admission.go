@@ -14,9 +14,6 @@ type admission struct {
 	newest *request  // head of the list of running requests
 	used   time.Time // when the last request finished, other than background work
 	held   *hold     // nil while requests enter freely
-
-	finished uint64        // requests so far
-	busy     time.Duration // the sum of their durations
 }
 
 // A request is an element of an admission's list.
@@ -98,12 +95,9 @@ func (a *admission) leave(r *request) {
 	} else {
 		a.newest = r.older
 	}
-	now := time.Now()
 	if !r.background {
-		a.used = now
+		a.used = time.Now()
 	}
-	a.finished++
-	a.busy += now.Sub(r.began)
 	if h := a.held; h != nil {
 		h.stalls = 0
 		if a.newest == nil && h.quiet != nil {

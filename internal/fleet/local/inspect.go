@@ -1,7 +1,6 @@
 package local
 
 import (
-	"context"
 	"iter"
 	"time"
 )
@@ -10,25 +9,20 @@ import (
 type Info struct {
 	Tenant    string
 	Phase     Phase
-	Reason    Reason    // of the close that is under way
 	Since     time.Time // when the phase began
-	Failures  int       // consecutive failures to open
 	LastError error     // the latest failure since the record was created; it may hold details of the service
 	Waiting   int       // requests that have not entered
 
 	// The rest describes the current tenure, and is zero unless the tenant is open.
-	Epoch    uint64
-	Finished uint64        // requests
-	Busy     time.Duration // the sum of their durations
-	Running  []Running     // newest first
+	Epoch   uint64
+	Running []Running // newest first
 }
 
 // A Running is a request that has entered its tenant.
 type Running struct {
-	Route   string
-	Began   time.Time
-	Stream  bool // it has no known end
-	Context context.Context
+	Route  string
+	Began  time.Time
+	Stream bool // it has no known end
 }
 
 // Inspect returns a tenant's record. Its phase is Absent if it has none. The caller
@@ -52,17 +46,14 @@ func (s *Tenants[T]) All() iter.Seq[Info] {
 }
 
 func (r *record[T]) info() Info {
-	info := Info{
-		Tenant: r.name, Phase: r.phase, Reason: r.reason, Since: r.since,
-		Failures: int(r.failures), LastError: r.lastErr, Waiting: int(r.waiters.requests),
-	}
+	info := Info{Tenant: r.name, Phase: r.phase, Since: r.since, LastError: r.lastErr, Waiting: int(r.waiters.requests)}
 	if p := r.tenancy; p != nil {
 		a := &p.requests
 		a.mu.Lock()
 		defer a.mu.Unlock()
-		info.Epoch, info.Finished, info.Busy = p.lease.Epoch(), a.finished, a.busy
+		info.Epoch = p.lease.Epoch()
 		for c := a.newest; c != nil; c = c.older {
-			info.Running = append(info.Running, Running{Route: c.route, Began: c.began, Stream: !c.sent.IsZero(), Context: c.ctx.Context})
+			info.Running = append(info.Running, Running{Route: c.route, Began: c.began, Stream: !c.sent.IsZero()})
 		}
 	}
 	return info

@@ -66,10 +66,6 @@ const (
 	Delete
 )
 
-func (r Reason) String() string {
-	return [...]string{"", "idle", "move", "retired", "shutdown", "evicted", "lost", "broken", "delete"}[r]
-}
-
 // A record is everything that this replica knows of a tenant besides the table. It
 // exists only while one of its fields is set, so a sleeping tenant has none.
 type record[T any] struct {
