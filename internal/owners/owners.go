@@ -119,3 +119,10 @@ func tellAddrs() {
 
 // living returns the owners of this process. The caller has the lock.
 func living() []string { return slices.Sorted(maps.Keys(process.owners)) }
+
+// Living returns the owners of this process that may hold leases. It needs [Enable].
+func Living() []string {
+	process.mu.Lock()
+	defer process.mu.Unlock()
+	return living()
+}

@@ -1,0 +1,134 @@
+package host_test
+
+import (
+	"net/url"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+)
+
+// A reminder is the one alarm of a tenant, in a store that all applications share.
+type reminder struct {
+	mu    sync.Mutex
+	due   time.Time
+	fired int
+}
+
+// script schedules the reminder with ?in=DURATION, and reports it in every response.
+func (r *reminder) script(c call) int {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if in, err := time.ParseDuration(c.FormValue("in")); err == nil {
+		r.due = time.Now().Add(in)
+	}
+	if c.control == "alarm" && !r.due.IsZero() {
+		if time.Now().Before(r.due) {
+			c.at.t.Errorf("the alarm is %v early", time.Until(r.due))
+		}
+		r.due, r.fired = time.Time{}, r.fired+1
+	}
+	if !r.due.IsZero() {
+		c.setAlarm(r.due)
+	}
+	return 0
+}
+
+func (r *reminder) await(t *testing.T, times int) {
+	t.Helper()
+	eventually(t, "the reminder has fired", func() bool { r.mu.Lock(); defer r.mu.Unlock(); return r.fired == times })
+}
+
+// Nothing but the alarm wakes the tenant.
+func TestAcknowledgedAlarmIsNeitherLostNorEarly(t *testing.T) {
+	for name, fault := range map[string]func(*replica){
+		"sleep":              func(*replica) {},
+		"drain":              func(r *replica) { _ = r.process.Signal(syscall.SIGTERM) },
+		"application killed": func(r *replica) { r.signalApp(syscall.SIGKILL) },
+		"host killed":        func(r *replica) { _ = r.process.Kill() },
+		"host paused":        func(r *replica) { _ = r.process.Signal(syscall.SIGSTOP) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			var r reminder
+			s := newSite(t, r.script, "--ttl", "2s", "--idle", "200ms")
+			all := map[string]*replica{"a": s.launch("a"), "b": s.start("b")}
+			fault(all[all["a"].ready().retry("/notes/x?in=1500ms").header.Get("Replica")])
+			r.await(t, 1)
+			eventually(t, "the hint is removed", func() bool { return s.hints() == 0 })
+		})
+	}
+}
+
+func TestRequestDuringAnAlarm(t *testing.T) {
+	var r reminder
+	p := newPause(t)
+	s := newSite(t, func(c call) int {
+		if r.script(c); c.control == "alarm" {
+			p.wait(c) // its response, which has no alarm, is outdated when it arrives
+		}
+		return 0
+	})
+	a := s.start("a")
+	a.expect("/notes/x?in=0s", 204)
+	receive(t, p.reached)
+	a.expect("/notes/x?in=300ms", 204)
+	p.resume()
+	r.await(t, 2)
+}
+
+func TestRequestCannotPostponeAnAlarm(t *testing.T) {
+	var failed atomic.Bool
+	s := newSite(t, func(c call) int {
+		if in, err := time.ParseDuration(c.FormValue("in")); err == nil {
+			c.setAlarm(time.Now().Add(in))
+		}
+		if c.control == "alarm" && !failed.Swap(true) {
+			return 500
+		}
+		return 0
+	})
+	a := s.start("a")
+	for _, path := range []string{"/notes/x?in=300ms", "/notes/x?in=1h", "/notes/x"} {
+		a.expect(path, 204)
+	}
+	eventually(t, "the failed alarm is repeated", func() bool { return len(s.seen("alarm")) == 2 })
+}
+
+func TestAlarmErasesItsTenant(t *testing.T) {
+	var erases atomic.Int32
+	s := newSite(t, func(c call) int {
+		if c.control == "erase" && erases.Add(1) == 1 {
+			return 500
+		}
+		if c.setAlarm(time.Now()); c.control == "alarm" {
+			c.set("Tenure-Then", "erase")
+		}
+		return 0
+	})
+	s.start("a").post("/notes/x")
+	eventually(t, "the deletion is repeated", func() bool { return erases.Load() >= 2 && s.hints() == 0 })
+}
+
+func TestInvalidOrdersAreNotAcknowledged(t *testing.T) {
+	s := newSite(t, func(c call) int {
+		for name, values := range c.URL.Query() {
+			c.ResponseWriter.Header()[name] = values
+		}
+		if c.control == "open" && c.owner == "y" {
+			c.set("Tenure-Alarm", "soon")
+		}
+		return 0
+	})
+	a := s.start("a")
+	const valid = "2030-01-31T09:00:00Z"
+	for _, header := range []url.Values{
+		{"Tenure-Alarm": {strconv.Itoa(1e9)}}, {"Tenure-Alarm": {""}}, {"Tenure-Alarm": {"0001-01-01T00:00:00Z"}},
+		{"Tenure-Alarm": {valid, valid}}, {"Tenure-Then": {"delete"}},
+	} {
+		a.expect("/notes/x?"+header.Encode(), 500)
+	}
+	a.expect("/notes/y", 503)
+	s.await("a close y")
+}

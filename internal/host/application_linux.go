@@ -1,0 +1,161 @@
+package host
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"example.com/tenure/internal/supervise"
+)
+
+const (
+	helloInterval = 250 * time.Millisecond
+	stopTimeout   = 3 * time.Second        // for exiting after SIGTERM, for dying, and for the release
+	orphanGrace   = 100 * time.Millisecond // for processes that outlive the application
+	maxSocketPath = 107
+)
+
+// An application is the supervised process that serves the tenants.
+type application struct {
+	transport *http.Transport
+	log       hclog.Logger
+	calls     sync.Map                // the names of the tenants with a running lifecycle call
+	terminate chan struct{}           // closed to send SIGTERM
+	kill      context.CancelCauseFunc // sends SIGKILL
+	alive     context.Context         // cancelled with the reason once the processes are gone
+	survivors error                   // names those that could not be killed; set before then
+}
+
+// startApplication starts the command. gone runs when it has exited, before alive is cancelled.
+func startApplication(c Config, log hclog.Logger, gone func()) (*application, error) {
+	dir, err := os.MkdirTemp("", "tenure-host-")
+	if err != nil {
+		return nil, fmt.Errorf("create the socket's directory: %w", err)
+	}
+	socket := filepath.Join(dir, "app.sock")
+	if len(socket) > maxSocketPath {
+		err = fmt.Errorf("its socket %s is longer than %d bytes: set TMPDIR to a shorter path", socket, maxSocketPath)
+	}
+	var process *supervise.Process
+	if err == nil {
+		process, err = supervise.Start(supervise.Command{
+			Path: c.Path, Argv: c.Argv, Env: append(slices.Clip(c.Env), "TENURE_SOCKET="+socket),
+			Files: [3]*os.File{nil, os.Stdout, os.Stderr}, Grace: orphanGrace, // reading a terminal would stop it
+		}, supervise.Limits{Warn: math.MaxInt64, Kill: math.MaxInt64}) // gates fence it, so it needs no deadline
+	}
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("start the application: %w", err), os.Remove(dir))
+	}
+	killed, kill := context.WithCancelCause(context.Background())
+	alive, exit := context.WithCancelCause(context.Background())
+	a := &application{transport: newTransport(socket), log: log, terminate: make(chan struct{}), kill: kill, alive: alive}
+	go func() {
+		pid, reason := a.await(killed, process)
+		ctx, cancel := context.WithTimeout(context.Background(), stopTimeout)
+		defer cancel()
+		a.survivors = process.Kill(ctx, pid)
+		gone()
+		_ = os.RemoveAll(dir) // it holds only the socket
+		exit(reason)
+	}()
+	return a, nil
+}
+
+// await returns when the application has exited or must be killed.
+func (a *application) await(killed context.Context, process *supervise.Process) (pid int, reason error) {
+	for terminate := a.terminate; ; {
+		select {
+		case <-terminate:
+			terminate = nil
+			_ = process.Signal(syscall.SIGTERM) // stop kills it in any case
+		case <-killed.Done():
+			return pid, fmt.Errorf("killed the application: %v", context.Cause(killed))
+		case report, ok := <-process.Reports():
+			switch {
+			case !ok:
+				return pid, errors.New("killed the application: its supervisor has exited")
+			case report.Kind == supervise.Started:
+				pid = report.Pid
+			case report.Kind == supervise.Failed:
+				return 0, fmt.Errorf("start the application: %s", report.Message)
+			case report.Kind == supervise.Exited:
+				return 0, fmt.Errorf("the application exited with code %d", report.Code)
+			}
+		}
+	}
+}
+
+// stop returns when the application has exited.
+func (a *application) stop() {
+	close(a.terminate)
+	defer time.AfterFunc(stopTimeout, func() { a.kill(nil) }).Stop()
+	<-a.alive.Done()
+}
+
+// awaitHello returns nil once the application is ready.
+func (a *application) awaitHello(ctx context.Context) error {
+	defer time.AfterFunc(5*time.Second, func() { a.log.Warn("waiting for the application to respond to hello on TENURE_SOCKET") }).Stop()
+	for {
+		if r, err := a.control(ctx, "hello", nil); err == nil && r.StatusCode != http.StatusServiceUnavailable {
+			if version := r.Header.Get("Tenure-Protocol"); r.StatusCode != http.StatusNoContent || version != "1" {
+				return fmt.Errorf(`the application responded to hello with status %d and Tenure-Protocol %.20q, but this host needs 204 and "1"`, r.StatusCode, version)
+			}
+			return nil
+		}
+		select {
+		case <-time.After(10 * time.Millisecond):
+		case <-ctx.Done():
+			return fmt.Errorf("wait for the application: %w", ctx.Err())
+		case <-a.alive.Done():
+			return context.Cause(a.alive)
+		}
+	}
+}
+
+// watch kills an application that stops responding to hello, because the host would
+// renew its leases forever. It counts ticks, so a pause of the host itself does not count.
+func (a *application) watch(timeout time.Duration) {
+	var silent atomic.Int64
+	go func() {
+		for ; a.alive.Err() == nil; time.Sleep(helloInterval) {
+			if expectDone(a.control(a.alive, "hello", nil)) == nil {
+				silent.Store(0)
+			}
+		}
+	}()
+	for silent.Add(int64(helloInterval)) <= int64(timeout+helloInterval) {
+		time.Sleep(helloInterval)
+	}
+	a.kill(fmt.Errorf("it has not responded to hello with 204 for --hello-timeout %v", timeout))
+}
+
+// lifecycle sends open, close or erase, and waits however long that takes. Without a
+// response the application's state is unknown, so it is killed.
+func (a *application) lifecycle(call string, t *tenant) (*http.Response, error) {
+	if _, busy := a.calls.LoadOrStore(t.name, nil); busy { // the fleet stops waiting for an Erase that hangs
+		return nil, errors.New("the application has not responded to an earlier erase")
+	}
+	defer a.calls.Delete(t.name)
+	r, err := a.control(a.alive, call, t)
+	if err == nil {
+		return r, nil
+	}
+	select {
+	case <-a.alive.Done(): // it has crashed, and its exit code says more
+	case <-time.After(orphanGrace):
+		a.kill(fmt.Errorf("%s of tenant %.64q ended without a response: %w", call, t.name, err))
+		<-a.alive.Done() // an earlier return would clear the tenant of suspicion
+	}
+	return nil, context.Cause(a.alive)
+}

@@ -1,0 +1,22 @@
+// Package host implements 'tenure host': a replica of an on-demand fleet whose tenants
+// are served by another process, the application, over HTTP on a Unix socket.
+// docs/guides/host.md documents the protocol, and docs/design/host.md the rules.
+package host
+
+import (
+	"time"
+
+	"example.com/tenure/service"
+)
+
+// A Config describes one host. Its fields are the arguments of 'tenure host'.
+type Config struct {
+	Name, TenantHeader string
+	Routes             []string
+	Idle, HelloTimeout time.Duration
+	MaxOpen            int
+	NoDatabase         bool
+	Service            *service.Options
+	Path               string // with Argv and Env, starts the application
+	Argv, Env          []string
+}

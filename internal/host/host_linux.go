@@ -1,0 +1,113 @@
+package host
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"path/filepath"
+	"time"
+
+	"example.com/tenure/client"
+	"example.com/tenure/durable/sqlitedb"
+	"example.com/tenure/fleet"
+	"example.com/tenure/internal/owners"
+	"example.com/tenure/service"
+)
+
+// lastResponses is how long running requests have to report a crash of the application.
+const lastResponses = 50 * time.Millisecond
+
+// A host connects a fleet to its application.
+type host struct {
+	Config
+	app       *application
+	databases *sqlitedb.Store // nil with NoDatabase
+	joined    chan struct{}   // closed once fleet and gated are set; an alarm can run earlier
+	fleet     *fleet.Fleet[*tenant]
+	gated     http.Handler
+}
+
+// Run runs a host until SIGTERM or SIGINT, or until the application or the replica fails.
+// A process calls it once and has no other children. Its program implements supervise.Verb.
+func Run(c Config) error {
+	ctx, h := service.SignalContext(), &host{Config: c, joined: make(chan struct{})}
+	mux, err := h.routes()
+	if err != nil {
+		return err
+	}
+	owners.Enable(io.Discard) // also lets a restarted voter release what a killed host held
+	servers := make(chan *http.Server, 1)
+	c.Service.ConfigureServer = func(s *http.Server) { servers <- s }
+	r, err := service.Start(ctx, c.Name, c.Service)
+	if err != nil {
+		return err
+	}
+	defer r.Close() // Serve reports its error, and after any other failure it adds nothing
+	o := r.Options()
+	if !c.NoDatabase {
+		if h.databases, err = sqlitedb.New(r.Store(), sqlitedb.Config{Dir: filepath.Join(o.Data, "sqlite-"+o.ID)}); err != nil {
+			return fmt.Errorf("--data: %w", err)
+		}
+		defer h.databases.Close() // the fleet has closed each database and reported the result
+	}
+	// A crash of the application must look like one of the replica. Without its client, the
+	// fleet takes no more tenants, and cannot remove the evidence for a quarantine.
+	if h.app, err = startApplication(c, o.Logger, func() { _ = r.Cluster().Close() }); err != nil {
+		return err
+	}
+	defer h.app.stop()
+	if err := h.app.awaitHello(ctx); err != nil {
+		return err
+	}
+	go h.app.watch(c.HelloTimeout)
+	if h.fleet, err = service.Join(ctx, r, h.fleetConfig()); err != nil {
+		return cmp.Or(context.Cause(h.app.alive), err)
+	}
+	h.gated = h.fleet.Handle(h.tenantOf, h.serve)
+	close(h.joined)
+	served := make(chan error, 1)
+	go func() { served <- r.Serve(ctx, mux) }()
+	select {
+	case err = <-served:
+	case <-h.app.alive.Done():
+	}
+	if crash := context.Cause(h.app.alive); crash != nil {
+		return errors.Join(crash, h.abandon(r, <-servers))
+	}
+	return err
+}
+
+// abandon ends a replica whose application has crashed. It releases the leases by owner,
+// while the node still votes, so that the tenants move without waiting for the TTL.
+func (h *host) abandon(r *service.Replica, server *http.Server) error {
+	defer r.Close() // it hands leadership over; the fleet's errors only repeat the crash
+	ctx, cancel := context.WithTimeout(context.Background(), lastResponses)
+	defer cancel()
+	_ = server.Shutdown(ctx)
+	_ = server.Close() // no response may leave after the release
+	if h.app.survivors != nil {
+		return fmt.Errorf("the leases must expire: %w", h.app.survivors)
+	}
+	o := r.Options()
+	config := client.Config{Addrs: o.Cluster}
+	for _, peer := range o.Peers {
+		config.Addrs = append(config.Addrs, peer.Addr)
+	}
+	if o.TLS.Credentials != nil {
+		config.TLS = &o.TLS
+	}
+	cluster, err := client.Dial(config)
+	if err != nil {
+		return err
+	}
+	defer cluster.Close()
+	ctx, cancel = context.WithTimeout(context.Background(), stopTimeout)
+	defer cancel()
+	if _, err := owners.Release(ctx, cluster, owners.Living()); err != nil {
+		return fmt.Errorf("cannot release the leases, so they will expire: %v", err) // not wrapped: the crash decides the exit code
+	}
+	return nil
+}

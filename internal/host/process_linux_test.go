@@ -1,0 +1,263 @@
+package host_test
+
+import (
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+)
+
+func TestJoinsAfterHelloAndStopsTheApplicationLast(t *testing.T) {
+	var hellos atomic.Int32
+	var ready atomic.Bool
+	s := newSite(t, func(c call) int {
+		if c.control == "hello" && hellos.Add(1) > 0 && !ready.Load() {
+			return http.StatusServiceUnavailable
+		}
+		return 0
+	})
+	a := s.launch("a")
+	eventually(t, "hello repeats", func() bool { return hellos.Load() > 5 })
+	if a.isReady() || len(s.status().Replicas) > 0 {
+		t.Error("the host joined before hello")
+	}
+	dir := filepath.Dir(*a.socket.Load())
+	if info, err := os.Stat(dir); err != nil || info.Mode().Perm() != 0o700 {
+		t.Errorf("the socket's directory is not private: %v, %v", info, err)
+	}
+	ready.Store(true)
+	a.ready().expect("/notes/x", 204)
+	must(t, a.process.Signal(syscall.SIGTERM))
+	a.wantExit(0, "")
+	s.want("", "a started", "a open x", "a request x", "a close x", "a terminated")
+	if _, err := os.Stat(dir); err == nil || a.appRuns() {
+		t.Error("the socket or a process is left")
+	}
+}
+
+func TestFailedStart(t *testing.T) {
+	s := newSite(t, func(c call) int { c.set("Tenure-Protocol", "2"); return 0 })
+	s.launch("a").wantExit(1, `Tenure-Protocol "2", but this host needs 204 and "1"`)
+	s.launch("b", "sh", "-c", "exit 7").wantExit(1, "the application exited with code 7")
+	s.launch("c", "no-such-program").wantExit(127, "no-such-program")
+	if replicas := s.status().Replicas; len(replicas) > 0 {
+		t.Errorf("joined: %v", replicas)
+	}
+}
+
+func TestBadArgumentsCreateNothing(t *testing.T) {
+	s := embeddedSite(t, nil)
+	for flags, message := range map[string]string{
+		"--route /notes/":                         "the wildcard {tenant}",
+		"--route /a{tenant}":                      "bad wildcard segment",
+		"--route /{tenant}/a --route /a/{tenant}": "conflicts",
+		"--route /{tenant} --tenant-header A":     "cannot be combined",
+		"--tenant-header a:b":                     "a header's name",
+		"--idle 0s":                               "--idle 0s: must be",
+		"--max-open 0":                            "--max-open",
+		"--ttl 1ms":                               "--ttl",
+	} {
+		s.flags = strings.Fields(flags)
+		s.launch("a").wantExit(2, message)
+	}
+	if _, err := os.Stat(s.dir); err == nil {
+		t.Error("the data directory exists")
+	}
+}
+
+func TestKilledHostTakesTheApplicationAlong(t *testing.T) {
+	s := embeddedSite(t, nil)
+	s.flags = []string{"--peers", "a=" + freePort(t), "--ttl", "5m"}
+	a := s.start("a")
+	a.expect("/notes/x", 204)
+	must(t, a.process.Kill())
+	eventually(t, "the application is gone", func() bool { return !a.appRuns() })
+	if strings.Contains(a.output(), "tenure run") {
+		t.Error("the supervisor tried to release a key")
+	}
+	s.start("a").retry("/notes/x") // long before the TTL
+}
+
+func TestCrashReleasesOnceTheProcessesAreGone(t *testing.T) {
+	var crashed atomic.Pointer[replica]
+	s := newSite(t, func(c call) int {
+		if a := crashed.Load(); a != nil && c.control == "open" && a.appRuns() {
+			t.Error("the tenant moved while a process of its application was running")
+		}
+		return 0
+	}, "--ttl", "5m")
+	a := s.start("a")
+	a.expect("/notes/x", 204)
+	b := s.start("b")
+	crashed.Store(a)
+	a.signalApp(syscall.SIGKILL)
+	if got := b.retry("/notes/x").header.Get("Replica"); got != "b" {
+		t.Errorf("served by %q", got)
+	}
+	a.wantExit(1, "the application exited with code 137")
+}
+
+func TestTenantThatCrashesApplicationsIsQuarantined(t *testing.T) {
+	s := newSite(t, func(c call) int {
+		if c.control == "open" && c.owner == "poison" {
+			c.at.signalApp(syscall.SIGKILL)
+			<-c.Context().Done()
+			c.drop()
+		}
+		return 0
+	})
+	var all []*replica
+	for i := range 5 {
+		all = append(all, s.launch(fmt.Sprint("r", i)))
+	}
+	for _, r := range all {
+		r.ready()
+	}
+	eventually(t, "the tenant is quarantined", func() bool {
+		all = slices.DeleteFunc(all, func(r *replica) bool { return !r.appRuns() })
+		if len(all) < 2 {
+			t.Fatal("the tenant has crashed more than three applications")
+		}
+		all[0].post("/notes/poison")
+		return len(s.status().Quarantined) > 0 && len(s.seen("open poison")) == 5-len(all)
+	})
+	all[0].expect("/notes/poison", 503)
+	all[0].retry("/notes/healthy")
+}
+
+func TestFrozenApplicationIsKilled(t *testing.T) {
+	s := newSite(t, nil, "--ttl", "5m", "--hello-timeout", "2s")
+	a := s.start("a")
+	a.expect("/notes/x", 204)
+	b := s.start("b")
+	a.signalApp(syscall.SIGSTOP)
+	b.retry("/notes/x")
+	a.wantExit(1, "has not responded to hello with 204 for --hello-timeout 2s")
+}
+
+func TestFrozenHostSendsNoResponse(t *testing.T) {
+	for _, flag := range []string{"--no-database=false", "--no-database"} {
+		t.Run(flag, func(t *testing.T) {
+			p := newPause(t)
+			s := newSite(t, func(c call) int {
+				if c.URL.Path == "/notes/x/slow" {
+					p.wait(c)
+				}
+				return 0
+			}, flag, "--ttl", "3s", "--hello-timeout", "2s")
+			a := s.start("a")
+			late := a.postLater("/notes/x/slow")
+			receive(t, p.reached)
+			b := s.start("b")
+			a.freeze()
+			p.resume()
+			b.retry("/notes/x")
+			must(t, a.process.Signal(syscall.SIGCONT))
+			if got := receive(t, late); got.status != http.StatusServiceUnavailable {
+				t.Errorf("the old owner responded with %v", got)
+			}
+			s.await("a close x")
+			if a.retry("/notes/x"); !a.appRuns() {
+				t.Error("the host took its own pause for the application's")
+			}
+		})
+	}
+}
+
+func TestUnreachableClusterClosesTenants(t *testing.T) {
+	s := newSite(t, nil, "--ttl", "2s")
+	a := s.start("a")
+	a.retry("/notes/x")
+	s.node.Close()
+	s.await("a close x")
+	before := s.seen("request")
+	a.expect("/notes/x", 503)
+	if s.want("request", before...); !a.appRuns() {
+		t.Error("the application has stopped")
+	}
+}
+
+func TestLifecycleCallWithoutResponseKills(t *testing.T) {
+	for _, control := range []string{"open", "close", "erase"} {
+		t.Run(control, func(t *testing.T) {
+			s := newSite(t, func(c call) int {
+				if c.control == control {
+					c.drop()
+				} else if c.control == "request" {
+					c.set("Tenure-Then", "erase")
+				}
+				return 0
+			})
+			a := s.start("a")
+			if got := a.post("/notes/x"); got.status/100 == 2 {
+				t.Errorf("got %v", got)
+			}
+			a.wantExit(1, "killed the application: "+control+` of tenant "x" ended without a response`)
+			if s.want(control, "a "+control+" x"); a.appRuns() {
+				t.Error("the application still runs")
+			}
+		})
+	}
+}
+
+// threeVoters returns a site whose hosts a, b and c embed the nodes.
+func threeVoters(t testing.TB) (*site, []*replica) {
+	s := embeddedSite(t, nil)
+	s.flags = []string{"--peers", fmt.Sprintf("a=%s,b=%s,c=%s", freePort(t), freePort(t), freePort(t))}
+	all := []*replica{s.launch("a"), s.launch("b"), s.launch("c")}
+	for _, r := range all {
+		r.ready()
+	}
+	return s, all
+}
+
+func TestRollingRestartFailsNoRequest(t *testing.T) {
+	s, all := threeVoters(t)
+	var balancer sync.RWMutex // guards backends; a request holds it
+	backends, stop := all, make(chan struct{})
+	var succeeded atomic.Int64
+	var clients sync.WaitGroup
+	defer clients.Wait()
+	defer close(stop)
+	for client := range 4 {
+		clients.Go(func() {
+			for n := client; ; n++ {
+				balancer.RLock()
+				got := backends[n%len(backends)].post(fmt.Sprint("/notes/t", n%13))
+				balancer.RUnlock()
+				if succeeded.Add(1); got.status != http.StatusNoContent {
+					t.Errorf("a request failed: %d %s", got.status, got.body)
+				}
+				select {
+				case <-stop:
+					return
+				case <-time.After(5 * time.Millisecond):
+				}
+			}
+		})
+	}
+	flow := func(to ...*replica) {
+		balancer.Lock()
+		backends = to
+		balancer.Unlock()
+		goal := succeeded.Load() + 60
+		eventually(t, "requests flow", func() bool { return succeeded.Load() > goal })
+	}
+	for range 3 {
+		flow(all[1:]...)
+		must(t, all[0].process.Signal(syscall.SIGTERM))
+		all[0].wantExit(0, "")
+		all = []*replica{all[1], all[2], s.start(all[0].id)}
+		flow(all...)
+	}
+	if len(s.seen("close")) < 13 {
+		t.Error("not every tenant has moved")
+	}
+}
