@@ -1,12 +1,14 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
 	"os/exec"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	jepsenlite "example.com/tenure/jepsen-lite"
@@ -37,6 +39,7 @@ type replica struct {
 	*child.Child
 	killed chan struct{} // closed before it is killed
 	paused []int         // the processes that Resume continues
+	frozen atomic.Bool   // only its children are paused, so it may give up on them and exit
 }
 
 func (s *replicas) Start(_ context.Context, r jepsenlite.Replica) error {
@@ -63,7 +66,9 @@ func (s *replicas) Start(_ context.Context, r jepsenlite.Replica) error {
 		select {
 		case <-p.killed:
 		default:
-			s.fail(fmt.Errorf("%s exited unexpectedly (%v): see %s", r.Name, exitStatus(err), r.Log))
+			if !p.frozen.Load() {
+				s.fail(fmt.Errorf("%s exited unexpectedly (%v): see %s", r.Name, exitStatus(err), r.Log))
+			}
 		}
 	}()
 	return nil
@@ -106,14 +111,22 @@ func (s *replicas) Pause(_ context.Context, r jepsenlite.Replica) (err error) {
 	if s.signal == signalBoth {
 		err = p.Stop() // the process group stops at one instant
 	}
+	p.frozen.Store(s.signal == signalChild)
 	p.paused, _ = s.split(p)
 	signalAll(p.paused, sigStop)
 	return err
 }
 
-func (s *replicas) Resume(_ context.Context, r jepsenlite.Replica) error {
+func (s *replicas) Resume(ctx context.Context, r jepsenlite.Replica) error {
 	p := s.of(r)
-	signalAll(p.paused, sigCont)
+	if signalAll(p.paused, sigCont); p.frozen.Load() {
+		// A parent that has killed its paused children is restarted, unless it has replaced them.
+		nemesis.Sleep(ctx, s.ttl/4)
+		if children, _ := s.split(p); len(children) == 0 {
+			return cmp.Or(s.Kill(ctx, r), s.Start(ctx, r))
+		}
+		p.frozen.Store(false)
+	}
 	return p.Continue()
 }
 
