@@ -120,7 +120,7 @@ func verbs() []verb {
 	return []verb{
 		devVerb, serveVerb, initVerb,
 		acquireVerb, renewVerb, releaseVerb, forgetVerb, getVerb, listVerb, watchVerb, historyVerb,
-		runVerb,
+		runVerb, hostVerb,
 		fleetVerb, dataVerb,
 		statusVerb, membersVerb, joinVerb, removeVerb, transferVerb,
 		backupVerb, inspectVerb, restoreVerb,

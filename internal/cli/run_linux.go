@@ -28,6 +28,9 @@ func runSupervisor(args []string, env []string) error {
 		return err
 	}
 	c := &call{env: env}
+	if c.lookup(keyVariable) == "" { // the supervisor of 'tenure host'
+		return nil
+	}
 	err = exec(context.Background(), []string{"release", "--owner", c.lookup(ownerVariable), "--epoch", c.lookup(epochVariable), "--", c.lookup(keyVariable)},
 		nil, io.Discard, io.Discard, env)
 	if err == nil || exitCode(err) == exitLost {
