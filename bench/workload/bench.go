@@ -80,6 +80,7 @@ var All = []Workload{
 	{"demand", false, (*Bench).demand},
 	{"service", false, (*Bench).service},
 	{"overload", false, (*Bench).overload},
+	{"alarms", false, (*Bench).alarms},
 	{"drain", false, (*Bench).drain},
 	{"scale-3", false, (*Bench).scaleFew},
 	{"scale-100", false, (*Bench).scaleMany},

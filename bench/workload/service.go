@@ -105,6 +105,8 @@ func (b *Bench) startNotes(ctx context.Context, name string, idle time.Duration)
 	spec := replica.Spec{System: replica.Notes, Fleet: "notes", Dir: filepath.Join(b.Dir, unique), Idle: idle}
 	switch name {
 	case "files":
+	case "alarms":
+		spec.System = replica.NotesAlarms
 	case "s3":
 		spec.Store = "s3://durable/" + unique + "?endpoint=" + os.Getenv("DURABLE_S3")
 	default:

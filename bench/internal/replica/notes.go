@@ -74,12 +74,12 @@ func (s *service) notes() error {
 	if err != nil {
 		return err
 	}
-	f, err := tenureservice.Join(ctx, r, fleet.Config[*notebook]{
+	config := fleet.Config[*notebook]{
 		Tenants: fleet.OnDemand(fleet.Demand{Idle: s.Idle}),
 		Open: func(ctx context.Context, tenant string, lease *holder.Lease) (n *notebook, err error) {
 			n = &notebook{notes: map[string]string{}}
 			n.log, err = r.Store().Open(ctx, tenant, lease, durable.Options{
-				Create: true, Apply: n.apply, Snapshot: n.snapshot, Restore: n.restore, LocalReads: s.System == NotesLocalReads,
+				Create: true, Apply: n.apply, Snapshot: n.snapshot, Restore: n.restore, LocalReads: s.System != Notes,
 			})
 			if err == nil {
 				s.opened.Add(1)
@@ -87,7 +87,11 @@ func (s *service) notes() error {
 			return n, err
 		},
 		Close: func(n *notebook) error { defer s.closed.Add(1); return n.log.Close() },
-	})
+	}
+	if s.System == NotesAlarms {
+		config.NextAlarm, config.Alarm = nextAlarm, s.alarm
+	}
+	f, err := tenureservice.Join(ctx, r, config)
 	if err != nil {
 		return err
 	}

@@ -36,6 +36,7 @@ const (
 	// These serve the API of examples/notes.
 	Notes           = "notes"
 	NotesLocalReads = "notes-local-reads"
+	NotesAlarms     = "notes-alarms" // with local reads
 	Stateless       = "stateless"
 )
 
@@ -69,12 +70,15 @@ type Usage struct {
 	CPU  time.Duration
 	Open int // tenants
 	Slow int // slow requests that have started
+
+	Lateness []time.Duration // of alarms, if the query asked for it
 }
 
 // A query asks a replica for its usage.
 type query struct {
 	FreeMemory bool
 	Profile    string
+	Lateness   bool
 }
 
 // Start starts a replica and waits until it serves.

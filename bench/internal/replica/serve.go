@@ -10,6 +10,7 @@ import (
 	"os"
 	"runtime/debug"
 	"strconv"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -25,6 +26,9 @@ type service struct {
 	mux                  http.ServeMux
 	listener             net.Listener
 	opened, closed, slow atomic.Int64
+
+	mu       sync.Mutex
+	lateness []time.Duration // of alarms
 }
 
 // Serve is the main function of a replica. It returns when standard input ends.
@@ -51,14 +55,18 @@ func Serve(argument string) (err error) {
 		if q.Profile != "" {
 			go cluster.Profile(q.Profile)
 		}
-		if err := reports.Encode(Usage{CPU: cluster.ProcessorTime(), Open: int(s.opened.Load() - s.closed.Load()), Slow: int(s.slow.Load())}); err != nil {
+		u := Usage{CPU: cluster.ProcessorTime(), Open: int(s.opened.Load() - s.closed.Load()), Slow: int(s.slow.Load())}
+		if q.Lateness {
+			u.Lateness = s.takeLateness()
+		}
+		if err := reports.Encode(u); err != nil {
 			return err
 		}
 	}
 }
 
 func (s *service) start() (err error) {
-	if s.System == Notes || s.System == NotesLocalReads {
+	if s.System == Notes || s.System == NotesLocalReads || s.System == NotesAlarms {
 		return s.notes() // package service has its own server
 	}
 	if s.listener, err = net.Listen("tcp", s.Addr); err != nil {
