@@ -3,14 +3,14 @@ module example.com/tenure/durable/sqlitedb/internal/drivers
 go 1.26.0
 
 require (
-	example.com/tenure v0.2.0
+	example.com/tenure v0.3.0
 	github.com/mattn/go-sqlite3 v1.14.53
 	github.com/ncruces/go-sqlite3 v0.38.0
 	modernc.org/sqlite v1.63.0
 )
 
 require (
-	example.com/tenure/durable/s3store v0.2.0 // indirect
+	example.com/tenure/durable/s3store v0.3.0 // indirect
 	github.com/armon/go-metrics v0.4.1 // indirect
 	github.com/aws/aws-sdk-go-v2 v1.45.1 // indirect
 	github.com/aws/aws-sdk-go-v2/aws/protocol/eventstream v1.7.20 // indirect
@@ -48,7 +48,7 @@ require (
 )
 
 require (
-	example.com/tenure/durable/remote v0.2.0
+	example.com/tenure/durable/remote v0.3.0
 	github.com/dustin/go-humanize v1.1.0 // indirect
 	github.com/fatih/color v1.13.0 // indirect
 	github.com/google/uuid v1.6.0 // indirect
