@@ -32,6 +32,7 @@ const (
 	Breach   Kind = "breach"   // Node did what no node may, whatever strikes it: Msg says what
 	Leak     Kind = "leak"     // N of F were left when everything had been closed
 	Serve    Kind = "serve"    // a replica of a fleet opens, closes or has closed a tenant: F is one of the constants below
+	Alarm    Kind = "alarm"    // F is [Scheduled] or [Ran]; Until is the work's time and Reading the present, as Unix times on the owner's wall clock
 	Note     Kind = "note"     // a remark for people
 	End      Kind = "end"      // the last line of a run that was not cut off
 )
@@ -88,8 +89,8 @@ const (
 )
 
 // newestVersion is the newest history format. Version 2 adds the floor's state
-// and on-demand tenants.
-const newestVersion = 2
+// and on-demand tenants, and version 3 adds alarms.
+const newestVersion = 3
 
 // Stall is the fault that no plan asked for: the host lets a process wait for its
 // turn, or for its disk. What happens meanwhile has a cause.
@@ -107,6 +108,12 @@ const (
 	Opened  = "opened"  // it is opened from now on
 	Closing = "closing" // it is closed from now on
 	Closed  = "closed"  // it is closed
+)
+
+// What F says of the work that an [Alarm] event is about.
+const (
+	Scheduled = "scheduled" // a request that scheduled it was acknowledged
+	Ran       = "ran"       // the tenant's alarm ran it
 )
 
 // What Err says of a completion that is not ok.
@@ -245,10 +252,11 @@ const (
 	TellsEpochs  = "epochs"  // under which epochs owners were granted keys, or answered for them
 	TellsTenants = "tenants" // which replica of a fleet has which tenant open
 	TellsDemand  = "demand"  // sleeps and deletions of on-demand tenants
+	TellsAlarms  = "alarms"  // work that tenants scheduled and ran
 )
 
 var tellable = []string{
-	TellsOps, TellsGates, TellsData, TellsLog, TellsWatch, TellsSums, TellsLeaks, TellsEpochs, TellsTenants, TellsDemand, TellsLists,
+	TellsOps, TellsGates, TellsData, TellsLog, TellsWatch, TellsSums, TellsLeaks, TellsEpochs, TellsTenants, TellsDemand, TellsLists, TellsAlarms,
 }
 
 // Tell reports whether the arena writes down what.
@@ -339,6 +347,9 @@ var checks = map[Kind]func(*Event) error{
 	Leak:   func(e *Event) error { return errors.Join(need("f", e.F != ""), within("n", e.N, 0, 1<<30)) },
 	Serve: func(e *Event) error {
 		return errors.Join(e.validateTenure(), oneOf("f", e.F, Opened, Closing, Closed))
+	},
+	Alarm: func(e *Event) error {
+		return errors.Join(e.validateTenure(), oneOf("f", e.F, Scheduled, Ran), need("reading", e.Reading > 0), need("until", e.Until > 0))
 	},
 	Note: nil,
 	End:  nil,

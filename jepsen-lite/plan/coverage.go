@@ -38,7 +38,7 @@ func (d *drawing) coverage(given bool) {
 		d.loseHolder(given, stretch{})
 		return
 	}
-	if p.Works(OnDemand) {
+	if p.onDemand() {
 		d.call(check.Sleeps, check.Deletions)
 		return
 	}

@@ -435,6 +435,7 @@ const (
 	Batches   = "batches"   // each replica holds many keys, which are renewed in batches, and tries for some of the others'
 	TTLs      = "ttls"      // renewals and repeated acquires ask for another TTL every time
 	OnDemand  = "on-demand" // like Tenants, but tenants wake on request, sleep when idle and are deleted; it goes with no other
+	Alarms    = "alarms"    // like OnDemand, with more tenants that only their alarms wake; it goes with no other
 	Ledger    = "ledger"    // Contended on a key of its own; the first release ran it on the ledger example's files
 	OneOff    = "one-off"   // replicas lock keys whose records go with their tenures; it goes with no other
 	Tenants   = "tenants"   // replicas serve tenants by package fleet, join, drain and fail to open some; it goes with no other
@@ -442,7 +443,7 @@ const (
 
 // Workloads are the names of all workloads.
 func Workloads() []string {
-	return []string{Contended, Batches, TTLs, OneOff, Tenants, Ledger, OnDemand}
+	return []string{Contended, Batches, TTLs, OneOff, Tenants, Ledger, OnDemand, Alarms}
 }
 
 // The number of keys of each workload but Contended, whose number the plan
@@ -477,7 +478,7 @@ func (p *Plan) KeysOf(workload string) []string {
 		return numbered("l", 1)
 	case OneOff:
 		return numbered("o", oneOffKeys)
-	case Tenants, OnDemand:
+	case Tenants, OnDemand, Alarms:
 		return numbered(TenantPrefix+"t", tenants)
 	}
 	return numbered("k", p.Keys)
@@ -487,7 +488,7 @@ func (p *Plan) KeysOf(workload string) []string {
 func (p *Plan) Tells() []string {
 	return slices.DeleteFunc([]string{
 		history.TellsOps, history.TellsEpochs, history.TellsGates, history.TellsData, history.TellsLog, history.TellsWatch, history.TellsSums,
-		history.TellsLeaks, history.TellsTenants, history.TellsDemand,
+		history.TellsLeaks, history.TellsTenants, history.TellsDemand, history.TellsAlarms,
 	}, func(what string) bool {
 		switch what {
 		case history.TellsData:
@@ -497,7 +498,9 @@ func (p *Plan) Tells() []string {
 		case history.TellsTenants:
 			return !p.hasTenants()
 		case history.TellsDemand:
-			return !p.Works(OnDemand)
+			return !p.onDemand()
+		case history.TellsAlarms:
+			return !p.Works(Alarms)
 		case history.TellsLog, history.TellsWatch:
 			return !p.Logged()
 		}
@@ -538,6 +541,9 @@ func (d *drawing) workload(given []string) {
 			// the members are the same; and then a fleet is to stay at rest.
 			p.Available += 4*p.TTL + Duration(10*time.Second)
 			p.Liveness = p.Available + 10*p.TTL
+			if p.Works(Alarms) {
+				p.Liveness += p.Safety // a backoff can last as long as the faults did
+			}
 		}
 		return
 	}

@@ -89,8 +89,12 @@ func (p *Plan) Length() time.Duration { return time.Duration(p.Safety + p.Livene
 
 // Terms returns how a run of the plan is to be judged.
 func (p *Plan) Terms() *history.Terms {
+	version := 2 // the oldest format that has the run's events
+	if p.Works(Alarms) {
+		version = 3
+	}
 	return &history.Terms{
-		Version: 2, Seed: p.Seed, Arena: p.Arena, TTL: time.Duration(p.TTL), Margin: time.Duration(p.Margin),
+		Version: version, Seed: p.Seed, Arena: p.Arena, TTL: time.Duration(p.TTL), Margin: time.Duration(p.Margin),
 		Timed: p.Timed(), FastestNode: p.fastestNode(), Available: time.Duration(p.Available), Overdue: p.overdue(), Eviction: p.eviction(), Coverage: p.Coverage,
 	}
 }

@@ -12,7 +12,9 @@ import (
 const evictWithin = 30 * time.Second
 
 // hasTenants reports whether the replicas form a fleet.
-func (p *Plan) hasTenants() bool { return p.Works(Tenants) || p.Works(OnDemand) }
+func (p *Plan) hasTenants() bool { return p.Works(Tenants) || p.onDemand() }
+
+func (p *Plan) onDemand() bool { return p.Works(OnDemand) || p.Works(Alarms) }
 
 // Forwards reports whether replicas forward HTTP requests to each other.
 func (p *Plan) Forwards() bool { return p.hasTenants() && anyForwards(p.Kinds) }

@@ -139,7 +139,7 @@ func (p *Plan) validateCluster() error {
 		return err
 	}
 	if (p.hasTenants() || p.Works(OneOff)) && len(p.Workload) > 1 {
-		return invalid("workloads", p.Workload, "a single workload if it includes %s, %s or %s", Tenants, OnDemand, OneOff)
+		return invalid("workloads", p.Workload, "a single workload if it includes %s, %s, %s or %s", Tenants, OnDemand, Alarms, OneOff)
 	}
 	if len(p.Workload) == 0 {
 		return invalid("workloads", "[]", "at least one of %q", Workloads())
@@ -179,7 +179,7 @@ func (p *Plan) validateFault(which string, i int, can func(kind) bool, kinds []s
 	case !known || !can(k):
 		return invalid(field("kind"), f.Kind, "one of %q", kinds)
 	case k.forwards && !p.hasTenants():
-		return invalid(field("kind"), f.Kind, "used with the workload %s or %s", Tenants, OnDemand)
+		return invalid(field("kind"), f.Kind, "used with the workload %s, %s or %s", Tenants, OnDemand, Alarms)
 	case i > 0 && f.At < p.Faults[i-1].At:
 		return invalid(field("at"), f.At, "at least that of the fault before it, %v", p.Faults[i-1].At)
 	case f.At < 0 || f.Ends() > time.Duration(p.Safety):

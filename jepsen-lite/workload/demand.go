@@ -31,7 +31,9 @@ func (p *Process) serveOnDemand() {
 	p.work.Go(p.forgetUnrelatedKey)
 }
 
-func (p *Process) onDemand() bool { return p.cfg.Plan.Works(plan.OnDemand) }
+func (p *Process) onDemand() bool { return p.cfg.Plan.Works(plan.OnDemand) || p.hasAlarms() }
+
+func (p *Process) hasAlarms() bool { return p.cfg.Plan.Works(plan.Alarms) }
 
 // idle reports whether all clients leave a tenant alone now, so that it can sleep.
 func (p *Process) idle(name string) bool {
@@ -49,10 +51,14 @@ func (p *Process) forgetUnrelatedKey() {
 }
 
 func (s *servant) configureDemand(cfg *fleet.Config[*tenant]) {
-	cfg.Tenants = fleet.OnDemand(fleet.Demand{
+	demand := fleet.Demand{
 		Idle:    []time.Duration{10 * time.Millisecond, 300 * time.Millisecond, 2 * idlePeriod}[s.chance.IntN(3)],
 		MaxOpen: 4 + s.chance.IntN(3), // any two replicas have room for all tenants, guests aside
-	})
+	}
+	if s.hasAlarms() {
+		demand.MaxOpen = 1000 // an alarm evicts no busy tenant
+	}
+	cfg.Tenants = fleet.OnDemand(demand)
 	cfg.Erase = s.erase
 	cfg.Open = func(ctx context.Context, name string, lease *holder.Lease) (*tenant, error) {
 		if strings.HasPrefix(name, guestPrefix) {

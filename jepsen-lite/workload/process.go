@@ -128,6 +128,7 @@ var workloads = map[string]func(*Process){
 	plan.TTLs:      (*Process).changeTTLs,
 	plan.Tenants:   (*Process).serveTenants,
 	plan.OnDemand:  (*Process).serveOnDemand,
+	plan.Alarms:    (*Process).serveOnDemand,
 	plan.OneOff:    (*Process).lock,
 }
 

@@ -67,7 +67,7 @@ func TestWorkloads(t *testing.T) {
 					written++
 				}
 			}
-			writes := name == plan.Contended || name == plan.Tenants || name == plan.Ledger || name == plan.OnDemand
+			writes := name == plan.Contended || name == plan.Tenants || name == plan.Ledger || name == plan.OnDemand || name == plan.Alarms
 			if acquired < 5 || (written > 0) != writes {
 				t.Errorf("%d acquires and %d writes", acquired, written)
 			}

@@ -45,6 +45,9 @@ func (s *servant) live() {
 	if s.onDemand() {
 		s.configureDemand(&cfg)
 	}
+	if s.hasAlarms() {
+		s.configureAlarms(&cfg)
+	}
 	if s.forwards() {
 		s.configureForwarding(&cfg)
 	}
@@ -65,6 +68,9 @@ func (s *servant) live() {
 	}
 	if s.onDemand() {
 		defer s.driveDemand(asking, f)()
+	}
+	if s.hasAlarms() {
+		defer s.driveAlarms(asking, f)()
 	}
 	defer stop()
 	for s.sleep(between(s.chance, s.ttl(), 8*s.ttl())) {
