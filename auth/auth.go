@@ -1,18 +1,17 @@
-// Package auth says who may do what: it puts TLS under a node's port and under
-// whoever dials it, and tells the roles of those who come in.
+// Package auth provides mutual TLS and role-based access control for nodes, clients and
+// the replicas of a fleet.
 //
-// There are four roles, and each may do what the ones before it may: [Read]
-// looks, [Lease] acquires, renews, releases and forgets, [Admin] changes the
-// cluster, [Node] is one of it. A certificate has a role by its names
-// (DNS names and URIs of its subject alternative names, compared whole, never its
-// common name), a client also by a token.
+//	credentials, err := auth.Files("node.crt", "node.key", "ca.crt")
+//	n, err := node.Open(ctx, node.Config{..., TLS: &auth.TLS{Credentials: credentials}})
 //
-// It assumes that the authority signs names only for those whom they belong to,
-// and that the clocks of hosts are right to within the certificates' validity.
-// It never holds the address of a peer against its certificate.
+// The roles are [Read], [Lease], [Admin] and [Node], and each includes the previous ones.
+// A certificate gets its role from its subject alternative names: DNS names and URIs,
+// compared exactly. The common name and the peer's address are ignored. A client can
+// present a token instead, and a [Rule] limits a role to a key prefix.
 //
-//	credentials := auth.Files("node.crt", "node.key", "ca.crt")
-//	node.Open(ctx, node.Config{..., TLS: &auth.TLS{Credentials: credentials}})
+// The package assumes that the CA issues each name only to its rightful owner, and that
+// host clocks are accurate enough to check certificate validity.
+// docs/operations/security.md is the guide.
 package auth
 
 import (
@@ -26,16 +25,16 @@ import (
 	"example.com/tenure"
 )
 
-// A Role says what somebody may do. Each includes those below it.
+// A Role is a level of access. Each role includes the lower ones.
 type Role uint8
 
 // The roles.
 const (
-	None  Role = iota // asks whether the node is up
-	Read              // looks at leases, members and figures
+	None  Role = iota // checks whether the node is up
+	Read              // reads leases, members and metrics
 	Lease             // acquires, renews, releases and forgets
 	Admin             // adds and removes nodes, moves leadership, takes backups
-	Node              // is a node: Raft, and what nodes ask each other
+	Node              // uses Raft and the other calls between nodes
 )
 
 var roleNames = [...]string{"none", "read", "lease", "admin", "node"}
@@ -48,9 +47,8 @@ func (r Role) String() string {
 	return fmt.Sprintf("role %d", uint8(r))
 }
 
-// ParseRole returns the role with that name: read, lease or admin. The others
-// are not for giving: who is a node is said by its certificate. The error is a
-// [*tenure.InvalidError].
+// ParseRole parses read, lease or admin. The other roles cannot be assigned: only a
+// certificate with the node name makes a node. The error is a [*tenure.InvalidError].
 func ParseRole(name string) (Role, error) {
 	if i := slices.Index(roleNames[:], strings.ToLower(strings.TrimSpace(name))); i >= int(Read) && i <= int(Admin) {
 		return Role(i), nil
@@ -58,37 +56,33 @@ func ParseRole(name string) (Role, error) {
 	return None, &tenure.InvalidError{Field: "role", Value: fmt.Sprintf("%q", name), Bound: "read, lease or admin"}
 }
 
-// DefaultNodeName is the name that the certificates of nodes have.
+// DefaultNodeName is the default of TLS.NodeName.
 const DefaultNodeName = "node.tenure"
 
-// Credentials are what one end shows of itself and whom it believes. Both
-// functions are asked at every handshake, from several goroutines, and must not
-// block on the network for long. [Files] is one implementation.
+// Credentials supply a certificate and the trusted CAs. Both methods are called
+// concurrently at every handshake, and must return quickly. [Files] is one implementation.
 type Credentials interface {
 	// Certificate returns the certificate with its key.
 	Certificate() (*tls.Certificate, error)
-	// Roots returns the authorities that sign for this cluster. The same set is
-	// the same pointer: a new one has open connections looked at again.
+	// Roots returns the cluster's CAs. It must return the same pointer while they are
+	// unchanged: a new pool causes open connections to be verified again.
 	Roots() (*x509.CertPool, error)
 }
 
-// TLS says how one end of a connection proves who it is, and what it asks of
-// the other. It must not be changed once it is in use.
+// TLS configures how one end of a connection authenticates itself and authorizes its
+// peers. It must not be modified after first use.
 type TLS struct {
 	Credentials Credentials
-	// NodeName is the name that every node's certificate has, and nobody else's;
-	// "" is [DefaultNodeName]. Whoever dials asks for it: who answers 'granted'
-	// must be a node.
+	// NodeName is the name in every node's certificate, and in no other. Clients require
+	// it of the server, so that only a node can grant leases. Empty is [DefaultNodeName].
 	NodeName string
-	// Allow gives roles to other certificates, by name. A name without a role
-	// may do nothing. Nil allows the names read, lease and admin to do what they
-	// say.
+	// Allow assigns roles to other certificates by name. An unlisted name has no rights.
+	// With nil, the names read, lease and admin have the roles of the same name.
 	Allow map[string]Role
 	// Tokens, if not nil, give roles to HTTP requests and to clients that set Token.
 	Tokens *Tokens
-	// Migrate takes plain text too, from anybody and for everything, and dials it
-	// where there is no TLS yet. It is for the first of two rolling restarts
-	// only.
+	// Migrate also accepts plain text, with every right, and dials peers without TLS in
+	// plain text. Use it only for the first of the two rolling restarts that enable TLS.
 	Migrate bool
 	// AllowPrefixes gives certificates, by name, roles for key prefixes in addition
 	// to their role in Allow. Each rule must have a prefix. If it is not nil, the
@@ -99,8 +93,9 @@ type TLS struct {
 	Token string
 }
 
-// Validate reports, as a [*tenure.InvalidError], what would let in the wrong ones or
-// nobody: no credentials, or a role of Allow that is not for giving. Nil is no TLS.
+// Validate returns a [*tenure.InvalidError] for invalid settings, such as missing
+// credentials or a role in Allow that cannot be assigned. A nil TLS is valid and
+// means plain text.
 func (t *TLS) Validate() error {
 	if t == nil {
 		return nil

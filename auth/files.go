@@ -13,12 +13,11 @@ import (
 	"example.com/tenure/internal/input"
 )
 
-// Files returns the credentials in three PEM files: a certificate (with those
-// between it and the authority, if there are any), its key, and the authorities.
+// Files loads credentials from three PEM files: the certificate with any intermediates,
+// its key, and the trusted CAs. The files must be valid and match.
 //
-// They are read again at each handshake, and count as one: a set that does not
-// fit together, as while files are being exchanged, leaves the old one in force
-// until it does, and Warn is told once. The first set has to be whole.
+// They are read again at each handshake. While they do not match, as during a rotation,
+// the previous set stays in use and Warn is called once.
 func Files(cert, key, ca string) (*FileSet, error) {
 	f := &FileSet{cert: cert, key: key, ca: ca}
 	if err := f.read(); err != nil {
@@ -27,10 +26,10 @@ func Files(cert, key, ca string) (*FileSet, error) {
 	return f, nil
 }
 
-// A FileSet is the credentials in three files.
+// A FileSet holds the credentials that [Files] loads.
 type FileSet struct {
-	// Warn, unless nil, is called with why a changed set is not taken, once for
-	// each change. It must be set before the first use and must not block.
+	// Warn, if set, is called once for each rejected change of the files. It must be set
+	// before first use and must not block.
 	Warn func(error)
 
 	cert, key, ca string

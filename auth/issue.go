@@ -20,7 +20,7 @@ import (
 // An Issued is a certificate and its key, both in PEM.
 type Issued struct{ Cert, Key []byte }
 
-// How long what is issued counts.
+// Validity periods of issued certificates.
 const (
 	AuthorityAge   = 10 * 365 * 24 * time.Hour
 	CertificateAge = 365 * 24 * time.Hour
@@ -29,8 +29,7 @@ const (
 // backdated is how far clocks may differ when a certificate is used at once.
 const backdated = time.Hour
 
-// NewAuthority makes an authority for those who have none: a key and the
-// certificate that everybody believes. Whoever has the key can make nodes.
+// NewAuthority creates a self-signed CA. Protect its key, which can issue node certificates.
 func NewAuthority(name string) (Issued, error) {
 	template := &x509.Certificate{
 		Subject: pkix.Name{CommonName: name}, IsCA: true, BasicConstraintsValid: true, MaxPathLenZero: true,
@@ -39,10 +38,9 @@ func NewAuthority(name string) (Issued, error) {
 	return issue(template, AuthorityAge, nil, nil)
 }
 
-// Issue makes a certificate with these names, signed by an authority. A node's
-// has the node name among them; a client's has the names that roles are given
-// to. A name that is an IP address is also added as an IP address, and a name
-// with "://" becomes a URI.
+// Issue creates a certificate with these names, signed by the CA. Include the node name
+// for a node, or a name that has a role for a client. A name that is an IP address is
+// also added as an IP address, and a name with "://" becomes a URI.
 func (authority Issued) Issue(names ...string) (Issued, error) {
 	if len(names) == 0 {
 		return Issued{}, errors.New("a certificate needs a name")
@@ -100,8 +98,7 @@ func issue(template *x509.Certificate, age time.Duration, parent *x509.Certifica
 	}, nil
 }
 
-// NewToken returns a token for HTTP requests, and the line that gives it a role
-// in a file of [Tokens].
+// NewToken returns a new token, and the line that assigns its role in a [Tokens] file.
 func NewToken(role Role, name string) (token, line string) {
 	return NewTokenFor(name, Rule{Role: role})
 }

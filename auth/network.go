@@ -13,21 +13,20 @@ import (
 	"time"
 )
 
-// A Network listens and dials, as a node's does.
+// A Network listens and dials.
 type Network interface {
 	Listen(addr string) (net.Listener, error)
 	Dial(ctx context.Context, addr string) (net.Conn, error)
 }
 
-// Secure returns a network that speaks TLS over another one. Nothing is sent or
-// handed on before both ends have proven who they are, and dialling fails unless
-// a node answers. Connections that it accepts are a [Peer].
+// Secure returns a network that adds TLS to another one. No data passes before the
+// handshake completes, and dialing fails unless the server is a node. Accepted
+// connections implement [Peer].
 func (t *TLS) Secure(network Network) Network { return &secure{tls: t, network: network} }
 
-// A Peer is the other end of a connection. Its role is known once something was
-// read from the connection.
+// A Peer is the other end of a connection. Its role is known after the first read.
 type Peer interface {
-	// Role returns what the peer's certificate or token may do, [None] without one.
+	// Role returns the role of the peer's certificate or token, or [None].
 	Role() Role
 }
 
@@ -304,7 +303,7 @@ func (s *secure) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	return s.tls.Dial(ctx, func(ctx context.Context) (net.Conn, error) { return s.network.Dial(ctx, addr) }, addr)
 }
 
-// Dial returns a connection to the node at addr, over one that dial makes.
+// Dial opens a connection with dial and secures it. The server at addr must be a node.
 func (t *TLS) Dial(ctx context.Context, dial func(context.Context) (net.Conn, error), addr string) (net.Conn, error) {
 	raw, err := dial(ctx)
 	if err != nil {

@@ -11,17 +11,17 @@ import (
 	"example.com/tenure/internal/input"
 )
 
-// Tokens are secrets that clients can present, and what each may do.
-// They are kept in a file of lines, which is read again when it is a second old:
+// Tokens maps bearer tokens to rights. They come from a file that is read again at
+// most once per second:
 //
 //	lease ledger 9f86d081884c7d659a2feaa0c55ad015a3bf4f1b2b0b822cd15d6c15b0f00a08
 //
-// with the role, a name for people, and the token's SHA-256 in hex. The role may
+// Each line has a role, a descriptive name, and the token's SHA-256 in hex. The role may
 // have a prefix, as [ParseRule] reads it; repeat the line for more prefixes. A # at
 // the start of a line or after the hash begins a comment.
 type Tokens struct {
-	// Warn, unless nil, is called with why the file can't be read any more, once each
-	// time that begins. It must be set before the first use and must not block.
+	// Warn, if set, is called once each time the file becomes unreadable. It must be set
+	// before first use and must not block.
 	Warn func(error)
 
 	path string
@@ -43,8 +43,7 @@ func ReadTokens(path string) (*Tokens, error) {
 	return t, err
 }
 
-// Role returns what a token may do. Where the file can't be read any more, no
-// token may do anything.
+// Role returns a token's role. While the file is unreadable, every token has [None].
 func (t *Tokens) Role(token string) Role { return t.Caller(token).Role }
 
 // Caller returns a token's name and rights, or the zero Caller for an unknown token.

@@ -1,8 +1,11 @@
-// Package client is a store for a process that embeds no node: it calls the nodes
-// of a cluster, and links nothing of Raft.
+// Package client connects a process that embeds no node to a lease cluster. A [Client]
+// works wherever a node does: as a holder's store, or as a fleet's cluster. It does not
+// link Raft.
 //
 //	c, err := client.Dial(client.Config{Addrs: []string{"10.0.0.1:7400", "10.0.0.2:7400"}})
 //	h, err := holder.New(holder.Config{Store: c, Replica: "replica-7"})
+//
+// docs/guides/standalone.md is the guide.
 package client
 
 import (
@@ -31,17 +34,17 @@ type Config struct {
 	Addrs []string
 	// Network replaces TCP.
 	Network Network
-	// TLS is needed where the nodes have it.
+	// TLS is required if the nodes use TLS.
 	TLS *auth.TLS
-	// Clock replaces the system's monotonic clock in counting how long a call
-	// has waited in the queue.
+	// Clock replaces the system's monotonic clock, which measures how long a call
+	// has waited in a key's queue.
 	Clock tenure.Clock
-	// Follow is what the keys start with that [Client.Owner] answers for, "" if it
-	// is not used. The client keeps a copy of their records then, by a watch.
+	// Follow is the prefix of the keys that [Client.Owner] can look up. If it is not
+	// empty, the client watches those keys and keeps a copy of their records.
 	Follow string
 }
 
-// Network listens and dials; a client only dials.
+// A Network creates connections. A client only uses its Dial method.
 type Network = wire.Network
 
 // errClosed is why a client that was closed answers no more.
@@ -52,15 +55,15 @@ type store = route.Store
 
 var _ tenure.Store = (*Client)(nil)
 
-// A Client is a [tenure.Store] for a process that embeds no node. It keeps one
-// connection to the leader, which all callers share, and finds the leader
-// again when it changes. Where the leader can't be reached, another node
-// passes its requests on. Its methods can be called concurrently.
+// A Client is a [tenure.Store] for a process that embeds no node. All callers share one
+// connection to the leader, which the client finds again after a leader change. If the
+// leader is unreachable, another node forwards the requests. Its methods are safe for
+// concurrent use.
 //
-// It keeps to the cluster that it spoke to first, or to one that was restored from a
-// backup of that: for nodes of any other it is unavailable, and its errors say which
-// cluster is which. Only if one other cluster has been at all Addrs for 5 minutes, as
-// after a fleet has lost all its data, the client goes over to that.
+// A client stays with the first cluster that it reaches, or one restored from that
+// cluster's backup. Calls to any other cluster fail as unavailable, with an error that
+// names both. The client switches only after one other cluster has responded at all
+// Addrs for 5 minutes, as happens when every node has lost its data.
 type Client struct {
 	store
 	cfg    Config
@@ -121,8 +124,8 @@ func Dial(cfg Config) (*Client, error) {
 	return c, nil
 }
 
-// Close ends the client's connections. Calls under way end as unavailable. It
-// can be called again.
+// Close closes the client's connections. Running calls fail with [tenure.ErrUnavailable].
+// Close can be called more than once.
 func (c *Client) Close() error {
 	c.end()
 	c.conns.Close()
@@ -130,7 +133,8 @@ func (c *Client) Close() error {
 	return nil
 }
 
-// Get returns a key's record, linearizably, as the node that answers judges.
+// Get returns a key's record. The read is linearizable, and the responding node
+// evaluates expiry on its own clock.
 func (c *Client) Get(ctx context.Context, key string) (tenure.View, error) {
 	if err := tenure.ValidateKey(key); err != nil {
 		return tenure.View{}, err

@@ -26,9 +26,8 @@ type followed struct {
 	expired bool
 }
 
-// Owner looks a key up in the client's copy, with no I/O, as a node's Owner does. A
-// key that the client doesn't follow has no owner, and an unknown Age. Owner never
-// blocks for long, and can be called concurrently.
+// Owner looks a key up in the client's local copy, without I/O. A key outside
+// Config.Follow has no owner and an unknown Age.
 func (c *Client) Owner(key string) tenure.Ownership {
 	if c.cfg.Follow == "" || !strings.HasPrefix(key, c.cfg.Follow) {
 		return tenure.Ownership{Age: -1}

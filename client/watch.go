@@ -12,8 +12,8 @@ import (
 	"example.com/tenure/internal/wire"
 )
 
-// List returns a page of records in the order of their keys, as a node does: the
-// first page is linearizable, a later one at least as new as the one before.
+// List returns a page of records in key order. The first page is linearizable, and
+// each later page is at least as recent as the previous one.
 func (c *Client) List(ctx context.Context, l tenure.Listing) (page tenure.Page, err error) {
 	err = c.ask(ctx, "", wire.OpList, l, func(p []byte) error {
 		page, err = wire.DecodePage(p)
@@ -75,11 +75,12 @@ func (c *Client) once(ctx context.Context, most time.Duration, call func(context
 // beginTime is how long a node may take to begin a watch.
 const beginTime = 5 * time.Second
 
-// Watch begins a watch, which one of the nodes serves, as a node's own. When that
-// node can't be reached any more, or hears of no leader while another one does, the
-// watch says that it may have missed changes and goes on at another one. Watch blocks
-// until a node has begun it, for a few seconds at most; the error is an
-// [*tenure.UnavailableError] then, or an [*tenure.InvalidError].
+// Watch starts a watch on one of the nodes. If that node becomes unreachable, or has no
+// leader while another node has one, the watch reports that it may have missed changes
+// and continues on another node.
+//
+// Watch blocks for up to a few seconds until a node has started the watch. The error is
+// an [*tenure.UnavailableError] or an [*tenure.InvalidError].
 func (c *Client) Watch(o tenure.WatchOptions) (tenure.Watch, error) {
 	w := &watch{client: c, options: o, heard: told{age: -1}}
 	w.life, w.end = context.WithCancel(context.Background())

@@ -31,17 +31,16 @@ type Cluster interface {
 // Name and Cluster are required, and Replica is required with Open. A process without
 // Open is a gateway: it owns no tenants and forwards every request.
 type Config[T any] struct {
-	// Name is the fleet's, the same on all its replicas. All its keys start
+	// Name identifies the fleet, and is the same on all replicas. The fleet's keys start
 	// with it and a slash. At most 64 bytes, without a slash.
 	Name string
-	// Cluster has the leases. The fleet never closes it, and has to be closed
-	// before it.
+	// Cluster holds the leases. Close the fleet first: it never closes the cluster.
 	Cluster Cluster
-	// Replica names this replica among the fleet's; a restarted one keeps its
-	// name. At most 64 bytes, without a slash.
+	// Replica is this replica's unique name, which it keeps across restarts. At most
+	// 64 bytes, without a slash.
 	Replica string
-	// Addr is where the other replicas reach the handlers of this one: HOST:PORT,
-	// or https://HOST:PORT; "" if requests are not passed on by HTTP.
+	// Addr is where other replicas reach this replica's handlers: HOST:PORT or
+	// https://HOST:PORT. It is empty if requests are not forwarded over HTTP.
 	Addr string
 	// Transport forwards requests. An [*http.Transport] is cloned for each replica.
 	// nil is a transport with a connection timeout of 1 s.
@@ -50,23 +49,22 @@ type Config[T any] struct {
 	// for the cluster. The server must accept connections from [Fleet.Listener].
 	// With nil, requests are forwarded in plain text unless Addr is an https URL.
 	TLS *auth.TLS
-	// Version is the program's. While replicas differ in it no tenant is moved
-	// for balance, since a roll-out moves it again.
+	// Version is the program's version. While replicas differ in it, the fleet does not
+	// rebalance, because the rollout would move the tenants again.
 	Version string
 
-	// Tenants says which there are. The zero value is for a service that has a
-	// tenant as soon as somebody asks for it.
+	// Tenants is [OnDemand], [Fixed] or [Poll]. With the zero value, a tenant is created
+	// by its first request and stays open.
 	Tenants Tenants
 
-	// Warm, if it is set, prepares a tenant that is about to be handed over to
-	// this replica, while its owner still serves it: nothing may be written.
-	// An error leaves the tenant where it is, and so does a Warm that takes longer
-	// than the TTL and four times the Patience: ctx ends then.
+	// Warm, if set, prepares a tenant that is about to move to this replica. The owner
+	// still serves it, so Warm must not write. An error cancels the move. So does a call
+	// that takes longer than the TTL plus four times Patience, which cancels ctx.
 	Warm func(ctx context.Context, tenant string) error
-	// Open makes a tenant ready: this replica owns it from now on. The lease's
-	// epoch is the fencing token of all that is written for it. ctx ends with
-	// the lease, or after the OpenTimeout if Open has not returned by then. After an
-	// error another replica gets the tenant, and this one not for a while.
+	// Open loads a tenant that this replica now owns. The lease's epoch is the fencing
+	// token for the tenant's writes. ctx is cancelled when the lease ends, or after
+	// OpenTimeout if Open has not returned. After an error, another replica gets the
+	// tenant, and this one is barred from it for a while.
 	Open func(ctx context.Context, tenant string, lease *holder.Lease) (T, error)
 	// Sync, if set, makes everything that a request may have seen durable. It runs
 	// after each request and [Fleet.Do], also a failed one, and before each piece of a
@@ -106,9 +104,9 @@ type Config[T any] struct {
 	// Running requests get 80% of it to finish before a close. Streams get that time only
 	// while the tenant can still be served. 0 is DefaultPatience.
 	Patience time.Duration
-	// OpenTimeout is how long Open may take. Its context ends then, and if it doesn't
-	// return within the Patience after that, another replica gets the tenant when
-	// the lease has expired. 0 is DefaultOpenTimeout.
+	// OpenTimeout limits Open, by cancelling its context. If Open has not returned
+	// Patience later, the lease expires and another replica gets the tenant.
+	// 0 is DefaultOpenTimeout.
 	OpenTimeout time.Duration
 	// MaxOpening limits the concurrent calls of Open, and so the load that a failover or
 	// a burst of wakes puts on the store. If none of them returns for three times
@@ -128,9 +126,8 @@ type Config[T any] struct {
 	// lists its tenant as hung. It cancels nothing, and streams are exempt. 0 is
 	// DefaultHungAfter, and a negative value is no limit.
 	HungAfter time.Duration
-	// Quiet is how long the fleet has to have been the same before tenants are
-	// moved for balance, and how long one that has moved stays. 0 is
-	// DefaultQuiet.
+	// Quiet is how long the fleet must be unchanged before it rebalances, and how long
+	// a moved tenant stays on its replica. 0 is DefaultQuiet.
 	Quiet time.Duration
 
 	// TTL, Margin and Clock are those of the leases: see holder.Config.

@@ -32,7 +32,7 @@ const (
 	DefaultMaxOpen = 10_000
 )
 
-// ErrFull says that every replica has MaxOpen busy tenants. The request was not
+// ErrFull means that every replica has MaxOpen busy tenants. The request was not
 // executed and is safe to retry. The error also matches [tenure.ErrUnavailable].
 var ErrFull = local.ErrFull
 

@@ -12,8 +12,9 @@
 //	err = errors.Join(f.Drain(ctx), server.Shutdown(ctx), f.Close()) // on SIGTERM
 //
 // With [OnDemand], tenants open on their first request, close when idle and can be
-// deleted. [Fleet.Do] runs a function on a local tenant, and [Fleet.Route] supports
-// transports other than HTTP.
+// deleted. Config.Alarm runs a tenant's scheduled work. [Fleet.Do] runs a function on a local
+// tenant, [Register] makes one callable from any replica, and [Fleet.Route] supports
+// transports other than HTTP. Package service adds flags, storage and graceful shutdown.
 //
 // # Guarantees
 //

@@ -20,8 +20,8 @@ import (
 	"example.com/tenure/internal/logqueue"
 )
 
-// A Fleet is this process's part in a fleet: a replica that serves the tenants
-// which it owns. All methods can be called concurrently.
+// A Fleet is this process's membership in a fleet: a replica that serves the tenants
+// it owns. Its methods are safe for concurrent use.
 type Fleet[T any] struct {
 	cfg    Config[T]
 	keys   state.Keys
@@ -51,12 +51,12 @@ type Fleet[T any] struct {
 	ready    chan struct{} // closed once the table is there
 }
 
-// ErrClosed is the cause of what a closed fleet returns.
+// ErrClosed is the cause of the errors that a closed fleet returns.
 var ErrClosed = local.ErrClosed
 
-// Join makes this process a replica of a fleet. It returns once the others can
-// see it, and tenants come from then on; Close ends it. While the lease cluster
-// does not answer it waits until ctx ends.
+// Join makes this process a replica of a fleet, until [Fleet.Close]. It returns once the
+// other replicas can see it, and tenants can open from then on. While the cluster is
+// unavailable, Join waits until ctx is cancelled.
 func Join[T any](ctx context.Context, cfg Config[T]) (*Fleet[T], error) {
 	cfg, err := cfg.validate()
 	if err != nil {
@@ -177,18 +177,18 @@ func (f *Fleet[T]) Close() error {
 	return err
 }
 
-// An Owner is who serves a tenant.
+// An Owner is the replica that serves a tenant.
 type Owner struct {
 	Replica string
 	Addr    string
 	Here    bool
-	// Age is how old the answer may be, as [tenure.Ownership] has it; negative while
-	// more is known to have changed, or this process has not caught up.
+	// Age is how stale this information may be, as in [tenure.Ownership]. It is negative
+	// while this process is known to be behind.
 	Age time.Duration
 }
 
-// Owner says who serves a tenant, as far as this replica knows, without asking
-// anyone; false if nobody does.
+// Owner returns the replica that serves a tenant, from this replica's local view and
+// without I/O. It reports false if there is none.
 func (f *Fleet[T]) Owner(tenant string) (Owner, bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -75,7 +75,7 @@ func (f *Fleet[T]) HandleDelete(tenant func(*http.Request) string) http.Handler 
 // allowlist.
 func (f *Fleet[T]) Wrap(next http.Handler) http.Handler { return f.peers.proxy.Wrap(next) }
 
-// Forwarded tells middleware around [Fleet.Handle] whether a member of the fleet
+// Forwarded reports to middleware around [Fleet.Handle] whether a member of the fleet
 // forwarded the request. Such middleware runs on both replicas, and can use this to
 // skip work that must happen only once.
 func (f *Fleet[T]) Forwarded(r *http.Request) bool { return f.peers.proxy.Forwarded(r) }

@@ -12,15 +12,14 @@ import (
 	"example.com/tenure/internal/tenanterr"
 )
 
-// ErrNoTenant says that the fleet has no such tenant.
+// ErrNoTenant means that the fleet has no such tenant.
 var ErrNoTenant = tenanterr.ErrNoTenant
 
-// ErrBroken, as the cause of an error of a request, says that what Open returned
-// for the tenant is of no use any more. The tenant is closed, and opened anew by the
-// same replica.
+// ErrBroken means that the state which Open returned is no longer usable. If a request's
+// error matches it, the replica closes the tenant and opens it again.
 var ErrBroken = tenanterr.ErrBroken
 
-// An ElsewhereError says that another replica serves the tenant.
+// An ElsewhereError reports that another replica serves the tenant.
 type ElsewhereError struct {
 	Tenant string
 	Owner  Owner

@@ -12,13 +12,13 @@ import (
 	"example.com/tenure/internal/fleet/stats"
 )
 
-// A Status is what a fleet's leases say of it.
+// A Status describes a fleet, as derived from its leases.
 type Status struct {
 	Fleet    string     `json:"fleet"`
-	Tenants  int        `json:"tenants"`  // that are to be served
-	Replicas []Replica  `json:"replicas"` // that run, or were seen to die and have tenants still
-	Moves    []Move     `json:"moves"`    // under way
-	Unserved []Unserved `json:"unserved"` // tenants that nobody serves
+	Tenants  int        `json:"tenants"`  // the number that should be served
+	Replicas []Replica  `json:"replicas"` // running, or dead and still assigned tenants
+	Moves    []Move     `json:"moves"`    // in progress
+	Unserved []Unserved `json:"unserved"` // tenants without an owner
 	Cordons  []string   `json:"cordons"`  // replicas that get no tenants, running or not
 
 	// Quarantined lists the tenants that are not opened because they crashed replicas.
@@ -80,7 +80,7 @@ type Member struct {
 	Leaving bool   `json:"leaving,omitempty"` // its tenants are being handed over
 }
 
-// A Replica is one of a [Status].
+// A Replica is a replica's entry in a [Status].
 type Replica struct {
 	Member
 	Owner    string `json:"owner"` // of its leases
@@ -100,7 +100,7 @@ type Replica struct {
 	Refusals  uint64 `json:"refusals,omitempty"`  // requests that got ErrFull
 }
 
-// A Move is a tenant on its way from one replica to another.
+// A Move is a tenant's handover from one replica to another.
 type Move struct {
 	Tenant string `json:"tenant"`
 	From   string `json:"from"`
@@ -120,26 +120,25 @@ const (
 	Unreachable = reason(placement.Unreachable) // its peers cannot reach its replica
 )
 
-// An Unserved is a tenant that nobody serves.
+// An Unserved is a tenant that no replica serves.
 type Unserved struct {
 	Tenant string `json:"tenant"`
-	Last   string `json:"last"` // replica that had it, "" if none ever had
-	// Since is when that began, at the latest: a node doesn't know for how long a key was free
-	// before its own start, and of more than 1000 tenants that replicas can't open only when
-	// each was tried last. It is zero while nothing is known, for some seconds.
+	Last   string `json:"last"` // its previous replica, if any
+	// Since is the latest time at which the tenant can have become unserved. A node does
+	// not know how long a key was free before its own start. If more than 1,000 tenants
+	// fail to open, only the last attempt is known. Since can be zero for a few seconds.
 	Since  time.Time `json:"since,omitzero"`
 	Barred []string  `json:"barred,omitempty"` // replicas that can't open it
 }
 
-// Status returns what this replica knows of the fleet, without asking anyone.
+// Status returns this replica's view of the fleet, without I/O.
 func (f *Fleet[T]) Status() Status {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return publicStatus(f.table.Status())
 }
 
-// ReadStatus returns what the leases say of a fleet, without being a part of it. The
-// error is that of the cluster.
+// ReadStatus returns the status of a fleet without joining it. The error is the cluster's.
 func ReadStatus(ctx context.Context, c interface {
 	List(ctx context.Context, l tenure.Listing) (tenure.Page, error)
 }, name string) (Status, error) {
@@ -192,9 +191,8 @@ func convert[From, To any](from []From, one func(From) To) []To {
 	return to
 }
 
-// Cordon says that a replica of a fleet gets no tenants any more, and has those
-// that it serves moved away, also after its restart, until Uncordon. The error
-// is that of the cluster; a replica that is cordoned already is none.
+// Cordon moves a replica's tenants away and gives it no new ones, even after a restart,
+// until [Uncordon]. It succeeds if the replica is already cordoned. The error is the cluster's.
 func Cordon(ctx context.Context, c tenure.Store, fleet, replica string) error {
 	if err := cmp.Or(validateName("name", fleet, 64), validateName("replica", replica, 64)); err != nil {
 		return err
@@ -202,7 +200,7 @@ func Cordon(ctx context.Context, c tenure.Store, fleet, replica string) error {
 	return state.Mark(ctx, c, fleet, state.Keys(fleet).Cordon(replica))
 }
 
-// Uncordon ends a Cordon. One that does not stand is no error.
+// Uncordon reverses [Cordon]. It succeeds if the replica is not cordoned.
 func Uncordon(ctx context.Context, c Cluster, fleet, replica string) error {
 	key := state.Keys(fleet).Cordon(replica)
 	page, err := c.List(ctx, tenure.Listing{Prefix: key})

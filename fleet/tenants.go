@@ -8,16 +8,15 @@ import (
 	"example.com/tenure/internal/fleet/planner"
 )
 
-// A Tenant is one that a fleet has to serve.
+// A Tenant is an entry in a fleet's list of tenants.
 type Tenant struct {
 	Name   string
 	Weight int // compared with other tenants; 0 is 1
 }
 
-// Tenants says which tenants a fleet has. Only the replica that plans reads
-// them. A list without a name that a tenant can have is taken for a mistake, and a
-// tenant is retired only when two lists in a row lack it: it is closed then, its data
-// stays as it is.
+// Tenants defines which tenants a fleet has. Only the planner reads the list, and it
+// ignores a list without a valid name. A tenant that is missing from two consecutive
+// lists is closed, and its data is kept.
 type Tenants struct {
 	every  time.Duration
 	demand *Demand
@@ -25,7 +24,7 @@ type Tenants struct {
 	list   func(ctx context.Context) ([]Tenant, error)
 }
 
-// Fixed returns tenants that stay the same, of one weight.
+// Fixed returns a constant list of tenants with equal weights.
 func Fixed(names ...string) Tenants {
 	tenants := make([]Tenant, len(names))
 	for i, name := range names {
@@ -36,9 +35,8 @@ func Fixed(names ...string) Tenants {
 	return t
 }
 
-// Poll returns tenants that are listed anew after each period. The context of list ends after a
-// minute; a call that doesn't return soon after that is left alone, and the list not read again
-// until it does.
+// Poll returns tenants that list reports once per period. Its context is cancelled after
+// a minute. If a call hangs beyond that, no other starts until it returns.
 func Poll(every time.Duration, list func(ctx context.Context) ([]Tenant, error)) Tenants {
 	return Tenants{every: every, list: list}
 }

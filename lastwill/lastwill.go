@@ -1,46 +1,40 @@
-// Package lastwill frees what a crashed service held in milliseconds instead of
-// a TTL.
-//
-// A lease has a TTL because silence proves nothing: its holder may be frozen, or
-// cut off, and go on. But most outages begin with a process that crashes on a
-// living host, and there the kernel knows at once. One line uses that:
+// Package lastwill releases a crashed service's leases in milliseconds instead of one TTL.
+// It works on Linux, and does nothing elsewhere.
 //
 //	func main() {
 //		lastwill.Main()
-//		... // the service as it was: node.Open or client.Dial, holder.New
+//		... // node.Open or client.Dial, holder.New, and the rest of the service
 //	}
 //
-// Main starts the program again as a child of itself. The child goes on and is the
-// service; the first process stays as its parent, passes signals and the exit code
-// on, and when the kernel says that the child is gone, it releases exactly what the
-// child's holders held. It can be process 1 of a container. A node embedded with
-// Config.Dir does the same for a container that was killed as a whole: the next
-// process that opens the folder releases what the one before held.
+// A silent holder may only be paused or partitioned, so the cluster must wait for the TTL.
+// But the kernel knows immediately when a process exits. [Main] therefore runs the program
+// again as a child, which becomes the service. The parent forwards signals and the exit
+// code, and releases the child's leases when the child exits. It can be PID 1 of a container.
 //
-// # When it is right
+// A node embedded with Config.Dir also covers a container that is killed as a whole: the
+// next process that opens the data directory releases the leases of the previous one.
 //
-// Only where the store that the leases guard keeps the rule of the durable layer
-// (docs/design/storage-fencing.md): a write that the process sent before it died may land
-// after its successor has begun. A TTL hides that most of the time; this does not.
+// # Requirements
 //
-// Nothing is released while something that the service started still runs: it may
-// write in the service's name. A frozen service is not gone, and nothing is
-// released either; nor if the host dies, or parent and child are killed together
-// and the folder does not come back. Then the leases run out, as ever.
+// The storage that the leases protect must be fenced (docs/design/storage-fencing.md).
+// A write that the process sent before it crashed can arrive after its successor has
+// started. Waiting for a TTL usually hides that race, and an early release does not.
 //
-// # What to know
+// The leases expire normally if the service is paused, if a process that it started is
+// still running, if the host fails, or if parent and child are killed together and the
+// data directory is not reopened.
 //
-//   - What your packages do before main, both processes do.
-//   - Killing the parent (kill -9) sends the service a SIGTERM, and 10 s later a
-//     SIGKILL: it is the parent's process number that others know.
-//   - Where the nodes have TLS, give it to Main as you give it to them.
-//   - The next process that opens a folder knows of what the service started by a lock
-//     that it inherits. So start it after node.Open, and let it close no descriptors
-//     that it doesn't know. What outlives the service on purpose keeps the lock: the
-//     folder opens, but what a crash leaves there runs out while that runs.
-//   - Under systemd say KillMode=mixed, so that a SIGTERM comes once, and
-//     NotifyAccess=all if the service notifies.
-//   - After a crash the parent takes a tenth of a second to end, and up to 3 s
-//     while no node answers. It exits with 128 and the number of the signal.
-//   - It works on Linux. Elsewhere Main does nothing.
+// # Process behavior
+//
+//   - Package initialization runs in both processes.
+//   - If the parent is killed, the service gets SIGTERM, and SIGKILL 10 s later.
+//     Supervisors know only the parent's PID.
+//   - If the nodes use TLS, pass the same settings to Main.
+//   - Subprocesses inherit a file lock that shows the next process that they still run.
+//     Start them after node.Open, and do not let them close unknown descriptors. While
+//     one outlives the service, the directory opens, but old leases are not released early.
+//   - Under systemd, set KillMode=mixed so that SIGTERM arrives once, and
+//     NotifyAccess=all if the service uses sd_notify.
+//   - After a crash, the parent exits in about 100 ms, or up to 3 s if no node responds.
+//     Its exit code is 128 plus the signal number.
 package lastwill

@@ -24,10 +24,10 @@ import (
 // two.
 const variable = "TENURE_LAST_WILL"
 
-// Main returns in the service's process, and never in its parent. It is the first
-// line of main. If the child can't be started it says so on standard error, and the
-// service runs without a parent. Where the nodes have TLS the parent needs it, too:
-// with the role lease.
+// Main starts the service as a child process. It returns in the child and never in the
+// parent, so call it first in main. If the child cannot start, Main reports that on
+// standard error and returns, and the service runs without a parent. If the nodes use
+// TLS, pass credentials with the [auth.Lease] role.
 func Main(secure ...*auth.TLS) {
 	if text := os.Getenv(variable); text != "" {
 		if fd, err := strconv.Atoi(text); err == nil {

@@ -4,5 +4,5 @@ package lastwill
 
 import "example.com/tenure/auth"
 
-// Main does nothing on this system: leases run out.
+// Main does nothing on this system. Leases expire after their TTL.
 func Main(...*auth.TLS) {}

@@ -1,21 +1,20 @@
-// Package lock has locks and elections between processes, as people know them, on
-// top of a [holder.Holder].
+// Package lock provides distributed locks and leader election on top of a [holder.Holder].
 //
-//	h, err := holder.New(holder.Config{Store: n, Replica: "worker-3"}) // n: a node, or a client of one
+//	h, err := holder.New(holder.Config{Store: n, Replica: "worker-3"}) // n is a node or a client
 //	locks := lock.New(h)
 //
-//	ctx, unlock, err := locks.Lock(ctx, "reports/2026-12") // waits for its turn
+//	ctx, unlock, err := locks.Lock(ctx, "reports/2026-12") // waits in the key's queue
 //	defer unlock()
-//	...                                                    // ctx ends if the lock is lost
+//	... // ctx is cancelled if the lock is lost
 //
-// A lock is a lease. It is renewed while the process lives, and free a TTL after
-// the process has died. Who holds it stops by itself before anybody else can have
-// it: the context ends. A program that writes to a store which others write to
-// asks [Held] before it acknowledges, and gives the store the fencing token.
+// A lock is a lease. It is renewed while the process runs, and expires one TTL after a
+// crash. Its context is cancelled before another process can acquire the key, unless the
+// process is paused. So call [Held] before you acknowledge work, and pass its fencing
+// token to any shared store.
 //
-// What is locked leaves no record behind, so a lock for each order is fine. On a
-// finalized cluster, a key that has a record keeps it, and its data stays live. One
-// holder has any number of locks.
+// A released lock leaves no record, so one lock per order is fine. On a finalized cluster,
+// a key that already has a record keeps it, and its data stays live. A holder can hold any
+// number of locks. docs/guides/locks.md is the guide.
 package lock
 
 import (
@@ -28,13 +27,13 @@ import (
 	"example.com/tenure/holder"
 )
 
-// ErrUnlocked is why a lock's context has ended once it was unlocked.
+// ErrUnlocked is the cause of a lock's context after unlock.
 var ErrUnlocked = errors.New("unlocked")
 
-// Locks are the locks of one process. All methods can be called concurrently.
+// Locks acquires locks for one process. Its methods are safe for concurrent use.
 type Locks struct{ holder *holder.Holder }
 
-// New returns locks that h holds. Whoever made h closes it, which unlocks them.
+// New returns locks that h holds. The caller closes h, which releases them.
 func New(h *holder.Holder) *Locks { return &Locks{h} }
 
 // An Option changes how a key is locked.
@@ -42,29 +41,26 @@ type Option func(*options)
 
 type options struct{ atLeast time.Duration }
 
-// AtLeast keeps the key from everybody, this process included, until d after it
-// was locked, also if it is unlocked before. It is for jobs that several
-// processes start by their clocks: one that is a little late must not find the
-// lock free again. Closing the holder gives the key up at once.
+// AtLeast keeps the key locked for at least d, even against this process and after an
+// earlier unlock. Use it for a job that several processes start on a schedule, so that a
+// late one does not run the job again. Closing the holder releases the key immediately.
 func AtLeast(d time.Duration) Option { return func(o *options) { o.atLeast = d } }
 
-// Lock locks the key. It waits in the queue until ctx ends, behind others in this
-// process as behind other processes; the error is that of
-// [holder.Holder.AcquireWait].
+// Lock locks the key. It waits in the key's queue, which callers in all processes share,
+// until ctx is cancelled. The error is that of [holder.Holder.AcquireWait].
 //
-// The context that it returns is ctx, but ends with the lock as well: when it is
-// lost, since the store could not be reached for a TTL, or unlocked.
-// [context.Cause] says why. A lock that was lost does not come back.
+// The returned context derives from ctx. It is also cancelled on unlock, and when the
+// lock is lost, as when the cluster is unreachable for a TTL. [context.Cause] returns the
+// reason. A lost lock is not reacquired.
 //
-// unlock gives the key to the next in the queue, and blocks until the store has
-// answered, a TTL at most. It can be called again, and has to be called even if
-// the context has ended.
+// unlock passes the key to the next waiter, and blocks for up to one TTL until the cluster
+// responds. Call it even if the context is cancelled. It can be called more than once.
 func (l *Locks) Lock(ctx context.Context, key string, options ...Option) (locked context.Context, unlock func(), err error) {
 	return lock(ctx, l.holder.AcquireWait, key, options)
 }
 
-// TryLock is Lock, but doesn't wait: if somebody has the key, or queues for
-// it, the error is a [*tenure.HeldError].
+// TryLock is like [Locks.Lock], but does not wait. If the key is held or has waiters,
+// the error is a [*tenure.HeldError].
 func (l *Locks) TryLock(ctx context.Context, key string, options ...Option) (locked context.Context, unlock func(), err error) {
 	return lock(ctx, l.holder.Acquire, key, options)
 }
@@ -114,12 +110,12 @@ type holding struct {
 	end   context.CancelCauseFunc // ends that context
 }
 
-// Held asks, without I/O, whether the lock that ctx comes from is held at this
-// instant, and returns its fencing token: a number that is higher each time the
-// key is locked. Ask after the work is done and before it is acknowledged. The
-// error is a [*tenure.FencedError], and the lock's context has ended then, or a
-// [*tenure.InvalidError] if ctx comes from no lock. Of several locks the one that was
-// locked last counts.
+// Held checks, without I/O, that the lock behind ctx is still held. It returns the fencing
+// token, which increases each time the key is locked. Call it after the work and before
+// you acknowledge it. With nested locks, it checks the innermost.
+//
+// If the lock is lost, Held cancels its context and returns a [*tenure.FencedError].
+// If ctx does not come from a lock, the error is a [*tenure.InvalidError].
 func Held(ctx context.Context) (token uint64, err error) {
 	l, ok := ctx.Value(lockKey{}).(*holding)
 	if !ok {
@@ -133,12 +129,13 @@ func Held(ctx context.Context) (token uint64, err error) {
 
 const quotaRetry = time.Second
 
-// Campaign calls lead whenever this process is elected: when it has locked the
-// key. The context that lead is given ends with the leadership, and lead has to
-// return then; after a lost leadership Campaign waits in the queue again. When lead
-// returns by itself, the leadership is given up, and Campaign returns what lead
-// did. It also returns, with an error, when ctx has ended, or the holder or its
-// store was closed. At the key quota it keeps trying.
+// Campaign calls lead each time this process becomes the leader by locking the key.
+// When leadership is lost, lead's context is cancelled and lead must return. Campaign
+// then queues again. If lead returns while it still leads, Campaign resigns and returns
+// lead's result.
+//
+// Campaign also returns when ctx is cancelled, or when the holder or its store is closed.
+// It retries while the cluster is at its key quota.
 func (l *Locks) Campaign(ctx context.Context, key string, lead func(ctx context.Context) error) error {
 	for {
 		leading, resign, err := l.Lock(ctx, key)

@@ -1,5 +1,5 @@
 // Package process is the arena of real processes: every node and every replica
-// is a process of this host, with real bolt files and real connections, each
+// is a process of this host, with real data directories and real connections, each
 // directed link through a relay of the harness. It needs Linux, and no
 // privilege.
 //
