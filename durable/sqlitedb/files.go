@@ -71,7 +71,9 @@ func (l *liveFiles) guard() error {
 	if err != nil {
 		return fmt.Errorf("lock %s: %w", l.db.Name(), err)
 	}
-	return cmp.Or(l.shm.Truncate(indexBytes), backdate(l.db.Name()))
+	// SQLite maps the index, so a hole in it would cause SIGBUS on a full disk.
+	_, err = l.shm.WriteAt(make([]byte, indexBytes), 0)
+	return cmp.Or(err, backdate(l.db.Name()))
 }
 
 // backdate ensures that the next write changes a file's time, however coarse that is.

@@ -98,7 +98,7 @@ func (s *shipper) copyCommits(closing bool) (appended bool, err error) {
 	// One large transaction is no fault. A WAL that keeps growing is.
 	grew := salt == f.salt && f.offset(f.frames) > length
 	if limit := s.maxWALBytes + s.image.size(); length > limit && grew && !f.drained(f.seen) && !closing {
-		return false, fmt.Errorf("the WAL has %d bytes, and the limit is %d (Config.MaxWALBytes plus the database's size); end long read transactions and leave wal_autocheckpoint on", f.offset(f.frames), limit)
+		return false, fmt.Errorf("the WAL has %d bytes, and the limit is %d (Config.MaxWALBytes plus the database's size); end long read transactions and leave wal_autocheckpoint on, or raise the limit for bulk writes", f.offset(f.frames), limit)
 	}
 	s.steered = f.seen
 	if appended = len(g.numbers) > 0; appended {
@@ -185,9 +185,7 @@ func (s *shipper) close(shipped bool) (reusable bool, err error) {
 	}
 	err = cmp.Or(err, s.log.Close())
 	reusable = shipped && err == nil && s.files.excludeConnections() && s.checkpoint() == nil
-	if !reusable {
-		retireIndex(s.follower.shm)
-	}
+	retireIndex(s.follower.shm) // a connection that has lost its POSIX locks was not excluded
 	return s.files.close() == nil && reusable, err
 }
 
