@@ -56,7 +56,7 @@ func prepareHost(c *call) action {
 		if !slices.Contains([]string{"", "0s", "false"}, f.DefValue) {
 			usage += " (default " + f.DefValue + ")"
 		}
-		c.add(flagRow{name: f.Name, value: strings.ToUpper(value), usage: usage}, f.Value.Set)
+		c.add(flagRow{name: f.Name, value: value, usage: usage}, f.Value.Set)
 	})
 	return func(context.Context) (err error) {
 		if len(config.Argv) == 0 {
