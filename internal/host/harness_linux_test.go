@@ -150,7 +150,7 @@ func newSite(t testing.TB, script func(call) int, flags ...string) *site {
 	s := embeddedSite(t, script)
 	addr := freePort(t)
 	var err error
-	s.node, err = node.Open(t.Context(), node.Config{ID: "n", Listen: addr, Peers: []node.Peer{{ID: "n", Addr: addr}}, Storage: node.MemoryStorage()})
+	s.node, err = node.Open(t.Context(), node.Config{ID: "n", Listen: addr, Peers: []node.Peer{{ID: "n", Addr: addr}}, Storage: node.MemoryStorage(), ElectionTimeout: node.MinElectionTimeout})
 	must(t, err)
 	t.Cleanup(func() { s.node.Close() })
 	s.flags = append([]string{"--cluster", addr}, flags...)
