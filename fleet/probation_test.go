@@ -124,3 +124,18 @@ func TestKillsQuarantineNothing(t *testing.T) {
 		})
 	}
 }
+
+// A chaos test uses a short TTL, and kills a replica every few TTLs.
+func TestFrequentKillsDelayNothingWithAShortTTL(t *testing.T) {
+	const ttl = 2 * time.Second
+	inWorld(t, 3, 12, func(w *world) {
+		w.hangs, w.change = true, func(c *fleet.Config[*book]) { c.TTL = ttl }
+	}, func(w *world, all []*replica) {
+		for i := range 15 {
+			w.crash(all[i%3].name, time.Second)
+			if time.Sleep(3 * ttl); w.total() != 12 {
+				t.Fatalf("after kill %d: %d of 12 tenants are open", i+1, w.total())
+			}
+		}
+	})
+}

@@ -20,8 +20,12 @@ const (
 	trialAfter = 4
 )
 
-// probationTime is how long after its Open a crash counts against a tenant.
-func (w *Watch) probationTime() time.Duration { return 3 * min(w.Work.Patience, 5*time.Second) }
+// probationTime is how long after its Open a crash counts against a tenant. It shrinks with
+// the TTL: a fleet that fails over quickly would otherwise take a few unrelated crashes for
+// a loop, and delay healthy tenants for many TTLs.
+func (w *Watch) probationTime() time.Duration {
+	return 3 * min(w.Work.Patience, w.Work.TTL/2, 5*time.Second)
+}
 
 // BeginOpen is like Begin, but in a crash loop the evidence also covers
 // the probation after Open.
