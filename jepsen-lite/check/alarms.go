@@ -2,7 +2,6 @@ package check
 
 import (
 	"fmt"
-	"time"
 
 	"example.com/tenure/jepsen-lite/history"
 )
@@ -21,14 +20,11 @@ var alarms = Checker{
 	check: checkAlarms,
 }
 
-type workID struct {
-	key string
-	due time.Duration
-}
+func workID(e *history.Event) string { return e.Key + " " + e.Until.String() }
 
 func checkAlarms(h *history.History, f *Finding) {
 	var acknowledged []*history.Event
-	ran, requested := make(map[workID]*history.Event), make(map[tenureID]bool)
+	ran, requested := make(map[string]*history.Event), make(map[tenureID]bool)
 	for i := range h.Events {
 		switch e := &h.Events[i]; {
 		case e.Kind != history.Alarm:
@@ -41,19 +37,18 @@ func checkAlarms(h *history.History, f *Finding) {
 			}, e)
 			fallthrough
 		default:
-			ran[workID{e.Key, e.Until}] = e
+			ran[workID(e)] = e
 		}
 	}
-	f.Looked = len(acknowledged)
 	wakes := 0
 	for _, ack := range acknowledged {
-		if run := ran[workID{ack.Key, ack.Until}]; run == nil {
+		if run := ran[workID(ack)]; run == nil {
 			f.neverRan(h, ack)
 		} else if !requested[tenureID{run.Key, run.Owner, run.Epoch}] {
 			wakes++
 		}
 	}
-	if h.Terms.Tell(history.TellsAlarms) && (f.Looked < fewestAlarms || wakes < fewestWakes) {
+	if f.Looked = len(acknowledged); h.Terms.Tell(history.TellsAlarms) && (f.Looked < fewestAlarms || wakes < fewestWakes) {
 		f.unknown("%d alarms were acknowledged and %d woke their tenant; a run needs %d and %d", f.Looked, wakes, fewestAlarms, fewestWakes)
 	}
 }

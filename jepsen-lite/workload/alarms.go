@@ -5,7 +5,6 @@ import (
 	"math/rand/v2"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
 
 	"example.com/tenure/fleet"
@@ -23,11 +22,9 @@ const (
 	sleepersPerPeriod = 4
 )
 
-func (t *tenant) isSleeper() bool {
-	return t != nil && strings.HasPrefix(t.lease.Key(), plan.TenantPrefix+sleeperPrefix)
-}
-
 func (s *servant) configureAlarms(cfg *fleet.Config[*tenant]) {
+	// Without MaxOpen, because an alarm evicts no busy tenant.
+	cfg.Tenants = fleet.OnDemand(fleet.Demand{Idle: between(s.chance, 10*time.Millisecond, 2*idlePeriod)})
 	open := cfg.Open
 	cfg.Open = func(ctx context.Context, name string, lease *holder.Lease) (*tenant, error) {
 		if !strings.HasPrefix(name, sleeperPrefix) {
@@ -51,7 +48,7 @@ func (s *servant) configureAlarms(cfg *fleet.Config[*tenant]) {
 
 // nextWork returns the time of the earliest work that is not done, or zero.
 func (t *tenant) nextWork() (time.Time, error) {
-	if !t.isSleeper() {
+	if t == nil || !strings.HasPrefix(t.lease.Key(), plan.TenantPrefix+sleeperPrefix) {
 		return time.Time{}, nil
 	}
 	values, err := t.forRequest().layer.read(t.lease)
@@ -77,17 +74,12 @@ func (t *tenant) recordAlarm(what string, due time.Time) {
 	}
 }
 
-// driveAlarms schedules work during the fault phase. The caller cancels ctx and then
-// calls wait.
-func (s *servant) driveAlarms(ctx context.Context, f *fleet.Fleet[*tenant]) (wait func()) {
-	var client sync.WaitGroup
-	rng, end := s.clientRand(), max(s.cfg.Calm, time.Duration(s.cfg.Plan.Safety))
-	client.Go(func() {
-		for s.sleep(between(rng, time.Millisecond, 150*time.Millisecond)) && ctx.Err() == nil && s.cfg.Journal.Now() < end {
-			s.schedule(ctx, f, rng)
-		}
-	})
-	return client.Wait
+// scheduleAlarms schedules work until the fault phase ends or ctx is cancelled.
+func (s *servant) scheduleAlarms(ctx context.Context, f *fleet.Fleet[*tenant]) {
+	rng, end := s.rng("alarms"), max(s.cfg.Calm, time.Duration(s.cfg.Plan.Safety))
+	for s.sleep(between(rng, time.Millisecond, 150*time.Millisecond)) && ctx.Err() == nil && s.cfg.Journal.Now() < end {
+		s.schedule(ctx, f, rng)
+	}
 }
 
 func (s *servant) schedule(ctx context.Context, f *fleet.Fleet[*tenant], rng *rand.Rand) {

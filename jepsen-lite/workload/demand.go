@@ -31,9 +31,9 @@ func (p *Process) serveOnDemand() {
 	p.work.Go(p.forgetUnrelatedKey)
 }
 
-func (p *Process) onDemand() bool { return p.cfg.Plan.Works(plan.OnDemand) || p.hasAlarms() }
-
-func (p *Process) hasAlarms() bool { return p.cfg.Plan.Works(plan.Alarms) }
+func (p *Process) onDemand() bool {
+	return p.cfg.Plan.Works(plan.OnDemand) || p.cfg.Plan.Works(plan.Alarms)
+}
 
 // idle reports whether all clients leave a tenant alone now, so that it can sleep.
 func (p *Process) idle(name string) bool {
@@ -51,14 +51,10 @@ func (p *Process) forgetUnrelatedKey() {
 }
 
 func (s *servant) configureDemand(cfg *fleet.Config[*tenant]) {
-	demand := fleet.Demand{
+	cfg.Tenants = fleet.OnDemand(fleet.Demand{
 		Idle:    []time.Duration{10 * time.Millisecond, 300 * time.Millisecond, 2 * idlePeriod}[s.chance.IntN(3)],
 		MaxOpen: 4 + s.chance.IntN(3), // any two replicas have room for all tenants, guests aside
-	}
-	if s.hasAlarms() {
-		demand.MaxOpen = 1000 // an alarm evicts no busy tenant
-	}
-	cfg.Tenants = fleet.OnDemand(demand)
+	})
 	cfg.Erase = s.erase
 	cfg.Open = func(ctx context.Context, name string, lease *holder.Lease) (*tenant, error) {
 		if strings.HasPrefix(name, guestPrefix) {
@@ -85,6 +81,9 @@ func (s *servant) driveDemand(ctx context.Context, f *fleet.Fleet[*tenant]) (wai
 			s.deleteOrWake(ctx, f, rng)
 		}
 	})
+	if s.cfg.Plan.Works(plan.Alarms) {
+		client.Go(func() { s.scheduleAlarms(ctx, f) })
+	}
 	return func() {
 		client.Wait()
 		if s.ctx.Err() != nil && s.pass() {

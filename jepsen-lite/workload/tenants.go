@@ -45,7 +45,7 @@ func (s *servant) live() {
 	if s.onDemand() {
 		s.configureDemand(&cfg)
 	}
-	if s.hasAlarms() {
+	if s.cfg.Plan.Works(plan.Alarms) {
 		s.configureAlarms(&cfg)
 	}
 	if s.forwards() {
@@ -68,9 +68,6 @@ func (s *servant) live() {
 	}
 	if s.onDemand() {
 		defer s.driveDemand(asking, f)()
-	}
-	if s.hasAlarms() {
-		defer s.driveAlarms(asking, f)()
 	}
 	defer stop()
 	for s.sleep(between(s.chance, s.ttl(), 8*s.ttl())) {
