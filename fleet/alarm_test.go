@@ -596,3 +596,19 @@ func TestAlarmsUnderRandomFaults(t *testing.T) {
 		}
 	})
 }
+
+// An owner whose clock has stopped still takes itself for the owner when it sees a successor's hint.
+func TestOwnerKeepsHintsOfHigherEpochs(t *testing.T) {
+	withAlarms(t, func(w *world, all []*replica, a *agenda) {
+		var epoch uint64
+		w.must(all[0].use("ann", func(_ context.Context, b *book) error { epoch = b.lease.Epoch(); return nil }))
+		due := time.Now().Add(time.Minute)
+		w.must(state.Mark(w.Context(), w.store, "books", fmt.Sprintf("books/alarm/%d/%d-1/ann", due.UnixMilli()+1, epoch+1)))
+		time.Sleep(2 * alarmIdle) // it reads an empty schedule, and goes to sleep
+		a.mu.Lock()
+		a.pending["ann"] = []time.Time{due}
+		a.mu.Unlock()
+		time.Sleep(time.Minute)
+		a.expect(w, "ann", 1, promptly)
+	})
+}

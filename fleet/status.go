@@ -36,7 +36,7 @@ type Status struct {
 // A Problem is a failing tenant, or a fault of whole replicas.
 type Problem struct {
 	// Kind is "store" (Config.Check fails), "placement" (no replica accepts tenants),
-	// "open", "hung" or "request". Later versions may add kinds.
+	// "open", "hung", "request" or "alarm". Later versions may add kinds.
 	Kind string `json:"kind"`
 	// Tenant is empty for the first two kinds, and in the entry that stands for the tenants
 	// beyond the five of each kind that a replica lists.
