@@ -51,7 +51,10 @@ func (m *aimer) pause(ctx context.Context, r Replica, idle listing) error {
 		if err := m.cfg.Adapter.Pause(ctx, r); err != nil || len(idle) == 0 || time.Now().After(end) {
 			return err
 		}
-		if !nemesis.Sleep(ctx, stepTime) || idle.midWrite(listFiles(r.Shared)) && idle.midWrite(listFiles(r.Shared)) {
+		if !nemesis.Sleep(ctx, stepTime) {
+			return nil
+		}
+		if seen := idle.midWrite(listFiles(r.Shared)); seen && idle.midWrite(listFiles(r.Shared)) {
 			return nil // the second listing excludes a write that was just finishing
 		}
 		if err := m.cfg.Adapter.Resume(ctx, r); err != nil {
