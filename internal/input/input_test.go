@@ -128,7 +128,7 @@ func TestRedact(t *testing.T) {
 		"redis://:s3cret@db":                                                           "redis://:***@db",
 		`user=app password='a b\'c' host=db`:                                           "user=app password=*** host=db",
 		"https://s3/x?X-Amz-Signature=abc&password=p&a=b":                              "https://s3/x?X-Amz-Signature=***&password=***&a=b",
-		"addr=h%3A1&hop=ABCDEFGH234567XYht&v=1":                                                       "addr=h%3A1&hop=****************ht&v=1",
+		"addr=h%3A1&hop=ABCDEFGH234567XYht&v=1":                                        "addr=h%3A1&hop=****************ht&v=1",
 		"Authorization: Bearer ABCDEFGHIJKLMNOPQRST":                                   "Authorization: Bearer ***",
 		"postgres://app@db:5432/x for ann@example.com":                                 "postgres://app@db:5432/x for ann@example.com",
 		`key "notes/t/ann@example.com": shop=1`:                                        `key "notes/t/ann@example.com": shop=1`,
