@@ -145,6 +145,8 @@ func httpError(outcome Outcome, err error) (status int, text string) {
 	switch {
 	case errors.As(err, &explicit):
 		return explicit.Status, explicit.Text
+	case errors.Is(err, httpproxy.ErrDrained):
+		return http.StatusServiceUnavailable, "unavailable (may have been applied): " + httpproxy.ErrDrained.Error()
 	case outcome == NotExecuted && errors.As(err, &elsewhere):
 		return http.StatusMisdirectedRequest, "another replica serves the tenant"
 	case errors.Is(err, ErrNoTenant) && !errors.Is(err, tenure.ErrFenced): // a former owner cannot know

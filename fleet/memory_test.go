@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"runtime"
 	"sync"
+	"strings"
 	"testing"
 	"time"
 
@@ -48,7 +49,17 @@ func TestDemandLeavesNothing(t *testing.T) {
 // is compared only at large sizes, at which bounded buffers are full after a tenth.
 func (w *world) checkMemory(cluster state.Lister, all []*replica, restartPause time.Duration) {
 	count := func() (n int) {
-		w.must(state.Each(w.Context(), cluster, "books/", func(tenure.View) { n++ }))
+		reports := 0 // of recent load, two keys for each replica
+		w.must(state.Each(w.Context(), cluster, "books/", func(v tenure.View) {
+			if strings.HasPrefix(v.Record.Key, "books/counts/") {
+				reports++
+			} else {
+				n++
+			}
+		}))
+		if reports > 2*len(all) {
+			w.Errorf("%d replicas have %d reports", len(all), reports)
+		}
 		return n
 	}
 	records := count()

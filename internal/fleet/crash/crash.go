@@ -6,6 +6,7 @@ package crash
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync"
 	"time"
 
@@ -52,8 +53,11 @@ func (w *Watch) QuarantineError(name string) error {
 		return nil
 	}
 	until := w.Table.Suspicion(name).Until.UTC().Format(time.RFC3339)
-	return &tenure.UnavailableError{Key: w.names.Tenant(name), Reason: "the tenant has crashed replicas and is quarantined until " + until}
+	return &tenure.UnavailableError{Key: w.names.Tenant(name), Reason: "nothing was done", Err: fmt.Errorf("%w until %s", ErrQuarantined, until)}
 }
+
+// ErrQuarantined is the cause of QuarantineError.
+var ErrQuarantined = errors.New("the tenant has crashed replicas and is quarantined")
 
 // A Pause calls wait, and meanwhile gives up what other tenants need.
 type Pause func(wait func())

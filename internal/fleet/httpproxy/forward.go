@@ -96,7 +96,7 @@ func (a *attempt) run() (link.Outcome, error) {
 	a.returned = true
 	a.mu.Unlock()
 	if err != nil && a.cutOff {
-		return link.Unknown, errDrained
+		return link.Unknown, ErrDrained
 	} else if err != nil {
 		return a.failed(err)
 	}
@@ -138,7 +138,8 @@ func (a *attempt) run() (link.Outcome, error) {
 // after Proxy.Drained.
 const drainedPatiences = 5
 
-var errDrained = errors.New("the forwarding replica is shutting down")
+// ErrDrained ends such a request.
+var ErrDrained = errors.New("the forwarding replica is shutting down")
 
 // limitAfterDrain ends the wait for a response some time after this replica has been
 // drained: a long poll or an endless upload would block the server's Shutdown.
