@@ -37,6 +37,9 @@ func (h *handler) Handle(req *wire.Request) {
 		req.Reply(wire.AppendFailure(nil, err))
 		return
 	}
+	if (req.Op == wire.OpGet || req.Op == wire.OpList) && !(affordable(req, req.Demote()) && affordable(req, req.Spend(readMemory))) {
+		return
+	}
 	switch req.Op {
 	case wire.OpLease:
 		h.serveLease(req)
@@ -114,8 +117,9 @@ func serve[Ask any](n *Node, req *wire.Request, f func(ctx context.Context, ask 
 	if !affordable(req, req.Demote()) || !affordable(req, req.Spend(taskMemory)) {
 		return
 	}
+	waited := req.Context() // thousands of goroutines would queue for the connection's lock
 	n.background.start(func() {
-		ctx, cancel := n.bound(req.Context())
+		ctx, cancel := n.bound(waited)
 		defer cancel()
 		answer, err := f(ctx, ask)
 		var notLeader *wire.NotLeader
@@ -144,6 +148,10 @@ const (
 	mostReads    = 256
 	mostListings = 16
 )
+
+// readMemory is what a read pays on top of taskMemory. It limits the reads that wait for
+// a turn to about a thousand. More of them delay renewals, when they start or end together.
+const readMemory = 24 << 10
 
 // inTurn has f wait until there are fewer reads than that. What another node passes
 // on had its turn there: two nodes must not wait for each other.
