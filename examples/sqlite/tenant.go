@@ -10,8 +10,6 @@ import (
 	"net/url"
 	"strconv"
 
-	_ "modernc.org/sqlite"
-
 	"example.com/tenure/durable/sqlitedb"
 )
 

@@ -10,10 +10,6 @@ import (
 	"strings"
 	"testing"
 
-	_ "github.com/mattn/go-sqlite3"
-	ncruces "github.com/ncruces/go-sqlite3" // its driver package would register mattn's name
-	_ "modernc.org/sqlite"
-
 	"example.com/tenure/durable"
 	"example.com/tenure/durable/internal/scenario"
 	"example.com/tenure/durable/sqlitedb"
@@ -45,14 +41,15 @@ type app struct {
 	close func() // kills a process
 }
 
+// openNcruces is set where the libraries are linked.
+var openNcruces func(t testing.TB, path string) app
+
 // connect takes a path, which may be followed by URI parameters.
 func connect(t testing.TB, kind, path string) (a app) {
 	t.Helper()
 	switch kind {
 	case "ncruces":
-		conn, err := ncruces.Open("file:" + path)
-		must(t, err)
-		a = app{conn.Exec, func() { conn.Close() }}
+		a = openNcruces(t, path)
 	case process:
 		a = startProcess(t, path)
 	default:
