@@ -5,8 +5,8 @@ import (
 	"flag"
 	"fmt"
 	"runtime"
-	"sync"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
