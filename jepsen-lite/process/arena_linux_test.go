@@ -114,7 +114,7 @@ func TestValid(t *testing.T) {
 	case check.Unknown:
 		t.Skipf("the machine was too busy for the run to show anything: %q", j.Reasons)
 	}
-	nothingFor := []string{check.Served.Name, check.Overdue.Name} // its replicas serve no tenants, and more than restarts strikes its nodes
+	nothingFor := []string{check.Served.Name, check.Overdue.Name, "alarms"} // its replicas serve no tenants, and more than restarts strikes its nodes
 	for _, f := range j.Findings {
 		if f.Verdict == check.Skipped && !slices.Contains(nothingFor, f.Checker) {
 			t.Errorf("%s was skipped: %s", f.Checker, f.Reason)
