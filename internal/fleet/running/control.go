@@ -11,18 +11,24 @@ const (
 	// maxDelay is the scheduler delay above which the CPU counts as congested. A
 	// renewal or a heartbeat meets it several times.
 	maxDelay = 50 * time.Millisecond
-	// A call is assumed to need firstCost of CPU time until some have finished.
-	firstCost = 5 * time.Millisecond
-	leastCost = 10 * time.Microsecond
+	// A call is light if it needs less CPU time than lightCost. Most of that is spent
+	// in the server, outside its slot, so a limit would cost more than it prevents.
+	// Light calls may therefore cause a delay of up to maxLightDelay.
+	lightCost     = 500 * time.Microsecond
+	maxLightDelay = 100 * time.Millisecond
+	// unknownCost is the CPU time assumed for a call that has not finished.
+	unknownCost = 5 * time.Millisecond
+	// maxGrowth is the most slots that one finished call adds.
+	maxGrowth = 8
 )
 
 // A controller holds the measurements that adapt the limit.
 type controller struct {
-	active   bool
-	finished int           // calls since the last sample
-	sampled  time.Time     // when that was
-	cpu      time.Duration // that the process had used then
-	cost     time.Duration // CPU time per call
+	active     bool
+	finished   int           // calls since the last sample
+	sampled    time.Time     // when that was
+	cpu        time.Duration // that the process had used then
+	lightUntil time.Time     // until then, calls start without yielding
 }
 
 // A sample describes the time since the previous one.
@@ -35,10 +41,20 @@ type sample struct {
 	cpu      time.Duration
 }
 
+// light is false where the CPU time is unknown.
+func (s sample) light() bool { return s.cpu > 0 && s.cpu < time.Duration(s.finished)*lightCost }
+
+func (s sample) tolerated() time.Duration {
+	if s.light() {
+		return maxLightDelay
+	}
+	return maxDelay
+}
+
 // startControl starts sampling if calls wait. It requires the lock.
 func (l *Limiter) startControl() {
 	if !l.control.active && l.waiting > 0 {
-		l.control = controller{active: true, sampled: time.Now(), cpu: cpuTime(), cost: firstCost}
+		l.control = controller{active: true, sampled: time.Now(), cpu: l.cpuTime()}
 		time.AfterFunc(interval, l.tick)
 	}
 }
@@ -50,21 +66,25 @@ func (l *Limiter) tick() {
 	l.mu.Unlock()
 	yielded := time.Now()
 	runtime.Gosched()
-	now, cpu := time.Now(), cpuTime()
+	now, cpu := time.Now(), l.cpuTime()
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	s := sample{delay: now.Sub(yielded), running: running, ahead: c.finished - before, elapsed: now.Sub(c.sampled), cpu: cpu - c.cpu}
-	if s.delay <= maxDelay && l.waiting > 0 {
+	s := sample{delay: now.Sub(yielded), running: running, ahead: c.finished - before, finished: c.finished, elapsed: now.Sub(c.sampled), cpu: cpu - c.cpu}
+	congested := s.delay > s.tolerated()
+	if !congested && l.waiting > 0 {
 		l.releaseStreams(now)
+		s.finished = c.finished
 	}
-	s.finished = c.finished
+	if !congested && s.light() {
+		c.lightUntil = now.Add(maxLightDelay)
+	}
 	c.finished, c.sampled, c.cpu = 0, now, cpu
 	if l.auto {
 		l.limit = max(l.adapt(s), perCPU*l.cpus)
 	}
 	l.dispatch()
-	if c.active = l.waiting > 0 || l.auto && l.limit > perCPU*l.cpus; c.active {
+	if c.active = l.waiting > 0 || s.finished > 0 || l.auto && l.limit > perCPU*l.cpus; c.active {
 		time.AfterFunc(interval, l.tick)
 	}
 }
@@ -78,24 +98,35 @@ func (l *Limiter) releaseStreams(now time.Time) {
 }
 
 // adapt returns the next limit.
-//
-// The delay alone is too late a signal to grow by: a call may wait for its store before
-// it computes. The limit therefore grows only by the calls that the idle CPU time could
-// have served, which is hundreds per sample if calls only wait.
 func (l *Limiter) adapt(s sample) int {
-	c, running := &l.control, l.running.Len()
-	if s.finished > 0 {
-		c.cost = max(s.cpu/time.Duration(s.finished), c.cost/4, leastCost)
-	}
-	switch {
-	case s.delay > maxDelay:
+	running := l.running.Len()
+	switch demand := running + l.waiting; {
+	case s.delay > s.tolerated():
 		runnable := max(s.ahead, l.cpus*int(s.delay/interval))
-		return min(l.limit, max(running, s.running)) - int(float64(runnable)*(1-float64(maxDelay)/float64(s.delay)))
-	case l.waiting > 0 && running+l.waiting > l.limit:
-		idle := min(s.elapsed, 2*interval)*time.Duration(l.cpus) - s.cpu
-		return min(l.limit+max(int(idle/c.cost), 1), running+l.waiting)
-	case l.limit > running+l.waiting:
+		return min(l.limit, max(running, s.running)) - int(float64(runnable)*(1-float64(s.tolerated())/float64(s.delay)))
+	case demand > l.limit:
+		return min(l.limit+l.growth(s), demand)
+	case demand < l.limit:
 		return l.limit - 1 - (l.limit-running)/32 // the next burst may be of another kind
 	}
 	return l.limit
+}
+
+// growth returns how many more calls the CPUs can bear.
+//
+// A short delay does not show that: a call may wait for its store before it computes.
+// Only finished calls show what calls cost, so fast growth is in proportion to them.
+func (l *Limiter) growth(s sample) int {
+	cpus := time.Duration(l.cpus)
+	idle := max(min(s.elapsed, 2*interval)*cpus-s.cpu, 0)
+	growth := max(int(idle/unknownCost), 1)
+	if s.finished > 0 {
+		cost := max(s.cpu/time.Duration(s.finished), time.Microsecond)
+		room := int(idle / cost)
+		if s.light() {
+			room = max(room, int(maxLightDelay*cpus/cost)-l.limit)
+		}
+		growth = max(growth, min(room, maxGrowth*s.finished))
+	}
+	return growth
 }

@@ -38,6 +38,7 @@ type Limiter struct {
 	cpus      int
 	perTenant int           // slots; 0 is no limit
 	long      time.Duration // after which a call counts as a stream
+	cpuTime   func() time.Duration
 
 	mu       sync.Mutex
 	limit    int
@@ -63,6 +64,7 @@ type Slot struct {
 	tenant  *tenant
 	granted chan struct{} // nil if it never waited
 	began   time.Time     // zero while it waits
+	light   bool          // whether recent calls were light when it began
 	element *list.Element // among the tenant's waiters or the running calls; nil once released
 }
 
@@ -70,7 +72,7 @@ type Slot struct {
 // tenant gets half of the slots. A call that runs for longer than long is taken for
 // a stream, and loses its slot if others wait and the CPU is not congested.
 func New(limit int, long time.Duration) *Limiter {
-	l := &Limiter{auto: limit == Auto, cpus: runtime.GOMAXPROCS(0), long: long, limit: limit, tenants: make(map[string]*tenant)}
+	l := &Limiter{auto: limit == Auto, cpus: runtime.GOMAXPROCS(0), long: long, cpuTime: cpuTime, limit: limit, tenants: make(map[string]*tenant)}
 	if l.auto {
 		l.limit = perCPU * l.cpus
 	} else {
@@ -89,7 +91,7 @@ func (l *Limiter) TryAcquire(name string) *Slot {
 	s := &Slot{limiter: l, tenant: l.tenant(name)}
 	l.grant(s)
 	l.mu.Unlock()
-	l.start()
+	l.start(s)
 	return s
 }
 
@@ -110,7 +112,7 @@ func (l *Limiter) Acquire(ctx context.Context, name string, deadline time.Time) 
 	if l.giveUp(s) {
 		err = ErrTimeout
 	} else {
-		l.start()
+		l.start(s)
 	}
 	if ctx.Err() != nil {
 		s.Release()
@@ -137,8 +139,10 @@ func (s *Slot) Release() {
 // start yields while holding a new slot. A call that is shorter than a time slice would
 // otherwise finish before the next one arrives here, and the calls would queue in the
 // scheduler. The limit on starting calls also slows admission as that queue grows.
-func (l *Limiter) start() {
-	runtime.Gosched()
+func (l *Limiter) start(s *Slot) {
+	if !s.light {
+		runtime.Gosched()
+	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.starting--
@@ -214,6 +218,7 @@ func (l *Limiter) dispatch() {
 
 func (l *Limiter) grant(s *Slot) {
 	s.began, s.element = time.Now(), l.running.PushBack(s)
+	s.light = s.began.Before(l.control.lightUntil)
 	s.tenant.running++
 	l.starting++
 	l.review(s.tenant)

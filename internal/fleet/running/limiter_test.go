@@ -197,20 +197,22 @@ func TestAdapt(t *testing.T) {
 	const ms = time.Millisecond
 	for name, c := range map[string]struct {
 		waiting int
-		cost    time.Duration
 		sample  sample
 		want    int
 	}{
-		"calls only wait":      {1000, 20 * time.Microsecond, sample{elapsed: 10 * ms, cpu: 2 * ms, finished: 100}, 500},
-		"few wait":             {5, 20 * time.Microsecond, sample{elapsed: 10 * ms, cpu: 2 * ms, finished: 100}, 105},
-		"calls compute later":  {1000, 5 * ms, sample{elapsed: 10 * ms}, 102},
-		"calls turn expensive": {1000, leastCost, sample{elapsed: 10 * ms, cpu: 4 * ms, finished: 2}, 103},
-		"saturated":            {1000, 5 * ms, sample{delay: 30 * ms, elapsed: 40 * ms, cpu: 40 * ms, finished: 8}, 101},
-		"congested":            {1000, 5 * ms, sample{delay: 200 * ms, ahead: 40, elapsed: 210 * ms, cpu: 210 * ms, finished: 42}, 70},
-		"a burst has ended":    {0, leastCost, sample{delay: 100 * ms, running: 100, ahead: 100, elapsed: 110 * ms, finished: 100}, 50},
-		"congested, none ends": {1000, 5 * ms, sample{delay: 500 * ms, elapsed: 510 * ms, cpu: 510 * ms}, 55},
+		"calls only wait":          {1000, sample{elapsed: 10 * ms, cpu: 2 * ms, finished: 100}, 900},
+		"few wait":                 {5, sample{elapsed: 10 * ms, cpu: 2 * ms, finished: 100}, 105},
+		"one cheap call":           {1000, sample{elapsed: 10 * ms, cpu: ms / 50, finished: 1}, 108},
+		"calls compute later":      {1000, sample{elapsed: 10 * ms}, 102},
+		"calls turn expensive":     {1000, sample{elapsed: 10 * ms, cpu: 4 * ms, finished: 2}, 103},
+		"light calls saturate":     {1000, sample{delay: 70 * ms, elapsed: 80 * ms, cpu: 80 * ms, finished: 800}, 1000},
+		"light calls congest":      {1000, sample{delay: 200 * ms, ahead: 100, elapsed: 210 * ms, cpu: 210 * ms, finished: 500}, 50},
+		"expensive calls saturate": {1000, sample{delay: 30 * ms, elapsed: 40 * ms, cpu: 40 * ms, finished: 8}, 101},
+		"expensive calls congest":  {1000, sample{delay: 200 * ms, ahead: 40, elapsed: 210 * ms, cpu: 210 * ms, finished: 42}, 70},
+		"a burst has ended":        {0, sample{delay: 100 * ms, running: 100, ahead: 100, elapsed: 110 * ms, cpu: 110 * ms, finished: 100}, 50},
+		"congested, none ends":     {1000, sample{delay: 500 * ms, elapsed: 510 * ms, cpu: 510 * ms}, 55},
 	} {
-		l := &Limiter{cpus: 1, limit: 100, waiting: c.waiting, control: controller{cost: c.cost}}
+		l := &Limiter{cpus: 1, limit: 100, waiting: c.waiting}
 		for range 100 {
 			l.running.PushBack(nil)
 		}
@@ -220,15 +222,47 @@ func TestAdapt(t *testing.T) {
 	}
 }
 
+// newCounted returns an adaptive limiter for which each call of charge uses CPU time.
+func newCounted() (l *Limiter, charge func(time.Duration)) {
+	var used atomic.Int64
+	l = New(Auto, time.Second)
+	l.cpuTime = func() time.Duration { return time.Duration(used.Load()) }
+	return l, func(d time.Duration) { used.Add(int64(d)) }
+}
+
+func TestOnlyLightCallsSkipTheYield(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, charge := newCounted()
+		for _, cost := range []time.Duration{lightCost / 10, 10 * lightCost, lightCost / 10} {
+			end := time.Now().Add(3 * maxLightDelay)
+			var calls sync.WaitGroup
+			for range 2 * perCPU * l.cpus {
+				calls.Go(func() {
+					for time.Now().Before(end) {
+						_ = call(t.Context(), l, "a", func() { time.Sleep(3 * time.Millisecond); charge(cost) })
+					}
+				})
+			}
+			calls.Wait()
+			s := l.TryAcquire("a")
+			if s.Release(); s.light != (cost < lightCost) {
+				t.Errorf("after calls of %v, light is %t", cost, s.light)
+			}
+		}
+		wantEmpty(t, l)
+	})
+}
+
 func TestAutoDoesNotThrottleWaitingCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const clients, rounds, wait = 2000, 30, 100 * time.Millisecond
-		l, end := New(Auto, time.Second), time.Now().Add(rounds*wait)
+		l, charge := newCounted()
+		end := time.Now().Add(rounds * wait)
 		var completed atomic.Int32
 		var calls sync.WaitGroup
 		for range clients {
 			calls.Go(func() {
-				for call(t.Context(), l, "a", func() { time.Sleep(wait) }) == nil && !time.Now().After(end) {
+				for call(t.Context(), l, "a", func() { time.Sleep(wait); charge(40 * time.Microsecond) }) == nil && !time.Now().After(end) {
 					completed.Add(1)
 				}
 			})
