@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"strings"
 
 	"example.com/tenure"
 	"example.com/tenure/holder"
@@ -15,8 +16,22 @@ import (
 
 // PathValue returns a function for [Fleet.Handle] that finds the tenant in a
 // wildcard of the mux's pattern.
+//
+// [http.ServeMux] takes %2F for a slash if the path also has an unescaped character
+// such as "|". If that changes the wildcard, the function returns "", and the
+// request gets 404.
 func PathValue(name string) func(*http.Request) string {
-	return func(r *http.Request) string { return r.PathValue(name) }
+	return func(r *http.Request) string {
+		intact, _, escaped := strings.Cut(strings.ToUpper(r.URL.RawPath), "%2F")
+		if escaped && r.URL.RawPath != r.URL.EscapedPath() {
+			before, _, single := strings.Cut(r.Pattern, "{"+name+"}")
+			beforeRest, _, rest := strings.Cut(r.Pattern, "/{"+name+"...}")
+			if n := strings.Count(intact, "/"); single && n <= strings.Count(before, "/") || rest && n <= strings.Count(beforeRest, "/") {
+				return ""
+			}
+		}
+		return r.PathValue(name)
+	}
 }
 
 // Handle returns a handler for tenants' requests. Any replica accepts any request,

@@ -423,3 +423,28 @@ func cancelledByAMove(t *testing.T) {
 		})
 	}
 }
+
+// A path that package url encodes again has lost its %2F when the mux matches it.
+func escapedSlash(t *testing.T) {
+	inWorld(t, 2, 0, func(w *world) { w.names = []string{"a", "a/b"} }, func(_ *world, all []*replica) {
+		for _, r := range all {
+			name := r.Handle(fleet.PathValue("tenant"), func(w http.ResponseWriter, _ *http.Request, b *book) error {
+				_, err := io.WriteString(w, b.tenant)
+				return err
+			})
+			r.mux.Handle("POST /files/{tenant}/{rest...}", name)
+			r.mux.Handle("POST /last/{first}/{tenant...}", name)
+		}
+		for path, want := range map[string]string{
+			"files/a%2Fb/x%7Cy": "a/b", "files/a/x%2Fy|": "a", "files/a/x|y": "a", "files/a%2Fb/x|y": "", "files/a%2fb/\u00e9": "",
+			"last/|/a%2Fb": "a/b", "last/|%2Fa/b": "",
+		} {
+			for _, r := range all { // the owner, and a replica that forwards
+				status, got := r.post(path)
+				if want == "" && status != http.StatusNotFound || want != "" && got != want {
+					t.Errorf("%s at %s: %d %q, want tenant %q", path, r.name, status, got, want)
+				}
+			}
+		}
+	})
+}

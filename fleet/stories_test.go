@@ -65,6 +65,7 @@ func TestStories(t *testing.T) {
 		"slow reader":                  slowReader,
 		"headers around":               headersAround,
 		"headers once":                 headersOnce,
+		"escaped slash":                escapedSlash,
 		"needs another tenant":         needsAnother,
 		"hands over to another tenant": handsOver,
 		"answer before the rest":       answerBeforeTheRest,
