@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
+
+	"example.com/tenure/internal/osfile"
 )
 
 const (
@@ -42,7 +44,7 @@ func (f *files) path(number uint64) string { return filepath.Join(f.dir, fmt.Spr
 // newestFirst yields the readable blocks.
 func (f *files) newestFirst(yield func(block) bool) {
 	for _, number := range f.segments() {
-		content, _ := os.ReadFile(f.path(number))
+		content, _ := osfile.ReadFile(f.path(number), max(f.limit, 2*maxBacklog))
 		content, ours := bytes.CutPrefix(content, []byte(f.header))
 		if !ours {
 			continue

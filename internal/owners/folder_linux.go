@@ -140,7 +140,7 @@ func placeOf(file *os.File) (p place, err error) {
 // read returns the owners that stand in the file, if they were written there
 // under this lock. What can't be read has no proof.
 func (f *Folder) read() ([]string, error) {
-	raw, err := io.ReadAll(f.file)
+	raw, err := io.ReadAll(io.LimitReader(f.file, 32<<20)) // a longer file is invalid JSON
 	if err != nil {
 		return nil, err
 	}

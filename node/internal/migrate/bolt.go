@@ -3,17 +3,20 @@ package migrate
 import (
 	"errors"
 	"fmt"
-	"os"
 
 	"github.com/hashicorp/go-msgpack/v2/codec"
 	"github.com/hashicorp/raft"
 
+	"example.com/tenure/internal/osfile"
 	"example.com/tenure/node/internal/storage"
 )
 
+// maxFileBytes limits the files of format 1, which are read whole.
+const maxFileBytes = 4 << 30
+
 // readBolt reads the stable values and the log from a raft-boltdb file.
 func readBolt(path string) (*nodeData, error) {
-	b, err := os.ReadFile(path)
+	b, err := osfile.ReadFile(path, maxFileBytes)
 	if err != nil {
 		return nil, err
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"example.com/tenure/fsm"
+	"example.com/tenure/internal/osfile"
 	"example.com/tenure/node/internal/storage"
 )
 
@@ -51,7 +52,7 @@ func readNewestSnapshot(dir string, lastEntry uint64) (*snapshot, error) {
 }
 
 func readSnapshot(path string) (*snapshot, error) {
-	b, err := os.ReadFile(path)
+	b, err := osfile.ReadFile(path, maxFileBytes)
 	if err != nil {
 		return nil, err
 	}

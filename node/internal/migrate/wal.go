@@ -8,11 +8,12 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"example.com/tenure/internal/osfile"
 )
 
 // walMark is the only entry in raft.db if the log is in hashicorp/raft-wal segments.
@@ -39,7 +40,7 @@ type segmentInfo struct {
 }
 
 func readWAL(dir string) ([]*raft.Log, error) {
-	b, err := os.ReadFile(filepath.Join(dir, "segments.json"))
+	b, err := osfile.ReadFile(filepath.Join(dir, "segments.json"), maxFileBytes)
 	if err != nil {
 		return nil, err
 	}
@@ -54,7 +55,7 @@ func readWAL(dir string) ([]*raft.Log, error) {
 	var log []*raft.Log
 	for _, info := range list.Segments {
 		name := fmt.Sprintf("%020d-%016x.wal", info.BaseIndex, info.ID)
-		b, err := os.ReadFile(filepath.Join(dir, name))
+		b, err := osfile.ReadFile(filepath.Join(dir, name), maxFileBytes)
 		if errors.Is(err, fs.ErrNotExist) && info.SealTime.IsZero() {
 			continue // listed, but not created yet
 		}

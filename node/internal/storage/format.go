@@ -10,6 +10,8 @@ import (
 	"strings"
 
 	"github.com/hashicorp/raft"
+
+	"example.com/tenure/internal/osfile"
 )
 
 // The first line of the file FORMAT. Format 3 has the layout of format 2, and log
@@ -36,7 +38,7 @@ keys that are held. Run a newer release instead.
 
 func (d disk) checkFormat() error {
 	path := filepath.Join(d.dir, formatName)
-	found, err := os.ReadFile(path)
+	found, err := osfile.ReadFile(path, maxFileBytes)
 	if errors.Is(err, fs.ErrNotExist) {
 		return &DamageError{Name: path, What: "it is missing"}
 	}
@@ -87,7 +89,7 @@ func BlockFormat1(dir string) error {
 // RaiseFormat atomically marks dir, which the caller has open, as format 3.
 func RaiseFormat(dir string) error {
 	path := filepath.Join(dir, formatName)
-	if found, err := os.ReadFile(path); err != nil || strings.HasPrefix(string(found), format3) {
+	if found, err := osfile.ReadFile(path, maxFileBytes); err != nil || strings.HasPrefix(string(found), format3) {
 		return err
 	}
 	if err := writeSynced(path+".new", []byte(format3+formatNotice)); err != nil {

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"example.com/tenure/fsm"
+	"example.com/tenure/internal/osfile"
 )
 
 // Release 68f3dd0 initializes a directory only if it can remove raft.db.new.
@@ -50,5 +51,21 @@ func TestNewerEntryIsNotDamage(t *testing.T) {
 	g.cfg.CheckEntry = func([]byte) error { return fsm.ErrUnknown }
 	if err := g.Check(); !errors.Is(err, fsm.ErrUnknown) || strings.Contains(err.Error(), "empty") {
 		t.Errorf("Check = %v", err)
+	}
+}
+
+func TestOversizedFileIsDamage(t *testing.T) {
+	for _, name := range []string{formatName, votesName, segmentPath(logName, 1)} {
+		dir := quickDir(t)
+		stores, err := Disk(dir).Open()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := errors.Join(stores.Close(), os.Truncate(filepath.Join(dir, name), maxFileBytes+1)); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := Disk(dir).Open(); !errors.Is(err, osfile.ErrDamaged) || !strings.Contains(err.Error(), "limit of 1024 MiB") {
+			t.Errorf("%s: %v", name, err)
+		}
 	}
 }

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"example.com/tenure/internal/osfile"
 )
 
 // logFiles is Raft's log in numbered files, segments, each of which has its size
@@ -49,6 +51,7 @@ type place struct{ segment, at, size uint32 }
 const (
 	segmentMagic = "tenure log, v1\n\x00"
 	segmentSize  = 8 << 20
+	maxFileBytes = 1 << 30 // of a file that is read whole; a segment grows only to hold one append
 
 	// The first sector of a segment is its head: what it is, and at headReach how
 	// far it was synced and whether there is another segment.
@@ -120,7 +123,7 @@ func (l *logFiles) load(number uint64) (ended bool, err error) {
 	}
 	s := &segment{number: number, file: file}
 	l.segments = append(l.segments, s)
-	b, err := os.ReadFile(path)
+	b, err := osfile.ReadFile(path, maxFileBytes)
 	if err != nil {
 		return false, fmt.Errorf("%s: can't be read: %w", path, err)
 	}

@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"example.com/tenure/internal/osfile"
 )
 
 // A segment is an open file of the log.
@@ -101,7 +103,7 @@ func segmentNumbers(folder string) ([]uint64, error) {
 
 // hasRecords says whether anything was written to a segment after it was made.
 func hasRecords(path string) bool {
-	b, err := os.ReadFile(path)
+	b, err := osfile.ReadFile(path, maxFileBytes)
 	return err != nil || slices.ContainsFunc(b[min(len(b), segmentHead):], func(c byte) bool { return c != 0 })
 }
 

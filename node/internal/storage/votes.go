@@ -6,13 +6,14 @@ import (
 	"errors"
 	"fmt"
 	"hash/fnv"
-	"os"
 	"runtime/debug"
 	"sync/atomic"
 
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 	"go.etcd.io/bbolt"
 	berrors "go.etcd.io/bbolt/errors"
+
+	"example.com/tenure/internal/osfile"
 )
 
 // votes are the stable values of a node in a bolt file: a few hundred bytes,
@@ -42,7 +43,7 @@ func makeVotes(path string) error {
 // a value that was replaced. Then the newest vote was never cast. So the newest
 // value is read without bolt first, which has to find the same.
 func openVotes(path string) (*votes, error) {
-	b, err := os.ReadFile(path)
+	b, err := osfile.ReadFile(path, maxFileBytes)
 	if err != nil {
 		return nil, fmt.Errorf("%s: can't be read: %w", path, err)
 	}
