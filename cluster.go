@@ -15,6 +15,9 @@ type Member struct {
 	Reachable bool
 	Version   string
 	Behind    uint64
+	// Unprobed reports that the first probe has not finished, so that Reachable is
+	// false without a failure.
+	Unprobed bool `json:",omitempty"`
 }
 
 // A ClusterChange is what an operator changes for a whole cluster. A zero field

@@ -62,5 +62,5 @@ func TestAPIPage(t *testing.T) {
 // withoutChance is an answer without what clocks, random numbers and elections decide.
 func withoutChance(answer string) string {
 	answer = regexp.MustCompile(`[0-9a-f]{16,}|\d+(\.\d+)?m?s?`).ReplaceAllString(answer, "0")
-	return regexp.MustCompile(`"(leader|reachable)":(true|false)|"version":"[^"]*"|,"key_quota":0`).ReplaceAllString(answer, "")
+	return regexp.MustCompile(`"(leader|reachable)":(true|false)|"version":"[^"]*"|,"key_quota":0|,"unprobed":true`).ReplaceAllString(answer, "")
 }

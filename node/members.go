@@ -155,6 +155,8 @@ func (n *Node) listed(c raft.Configuration) []tenure.Member {
 			m.Reachable, m.Version = true, BuildVersion()
 		} else if peer := n.figures.peer(id).seen.Load(); peer != nil {
 			m.Reachable, m.Version, m.Behind = true, peer.version, peer.behind
+		} else {
+			m.Unprobed = n.figures.peer(id).failures.Load() == 0
 		}
 	}
 	return members

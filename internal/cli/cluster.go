@@ -82,6 +82,8 @@ func (c *call) members(members []httpapi.Member) error {
 		state, behind := "unreachable", ""
 		if m.Reachable {
 			state, behind = "reachable", fmt.Sprint(m.Behind)
+		} else if m.Unprobed {
+			state = "unknown"
 		}
 		t.rows = append(t.rows, []string{m.ID, m.Addr, role, state, behind, m.Version, m.Incarnation})
 	}

@@ -201,20 +201,24 @@ func (v *pageView) summarize(notReady error, restoreWait time.Duration) {
 		v.report("bad", "The key quota is reached", "New keys are refused. See 'tenure help prune'.")
 	}
 	v.summarizeFleets()
-	voters, reachable := 0, 0
+	voters, reachable, unprobed := 0, 0, 0
 	for _, m := range s.Members {
 		if m.Voter {
 			voters++
 			if m.Reachable {
 				reachable++
+			} else if m.Unprobed {
+				unprobed++
 			}
 		}
 	}
 	spare := max(reachable-(voters/2+1), 0)
 	quorum := fmt.Sprintf("Leader: %s. Reachable voters: %d of %d. Node failures tolerated: %d.", s.Leader, reachable, voters, spare)
 	switch {
-	case reachable < voters:
+	case reachable+unprobed < voters:
 		v.report("warn", "The cluster is degraded", quorum+" Restart or replace the unreachable nodes.")
+	case unprobed > 0:
+		v.report("", "Checking the other nodes", "Leader: "+s.Leader+".")
 	case spare == 0:
 		v.report("warn", "The cluster has no redundancy", quorum+" Three voters tolerate one failure.")
 	case v.Detail != nil && v.Headline == "":

@@ -99,3 +99,11 @@ func TestPageShowsProblemsAndHidesInternals(t *testing.T) {
 		}
 	}
 }
+
+func TestUnprobedMemberIsNoFailure(t *testing.T) {
+	cfg, f := populated()
+	h := NewHandler(cfg)
+	wantOnPage(t, h, "/", "The cluster is degraded", "<td>unreachable")
+	f.members[0].Reachable, f.members[1].Unprobed = true, true
+	wantOnPage(t, h, "/", "Checking the other nodes", "<tr><td>n2<td>voter<td>unknown")
+}

@@ -137,6 +137,7 @@ type Member struct {
 	Reachable bool   `json:"reachable"`
 	Version   string `json:"version"`
 	Behind    uint64 `json:"behind"` // log entries
+	Unprobed  bool   `json:"unprobed,omitempty"`
 }
 
 // Members is the answer of GET /v1/members.
