@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -231,13 +232,10 @@ func (e *entry) delete() error {
 // evict deletes the entries for which unwanted returns true. It holds no lock meanwhile.
 func (c *cache) evict(unwanted func(*entry) bool) {
 	c.mu.Lock()
-	entries := make([]*entry, 0, len(c.entries))
-	for element := c.order.Front(); element != nil; element = element.Next() {
-		entries = append(entries, element.Value.(*entry))
-	}
+	entries := maps.Clone(c.entries)
 	c.mu.Unlock()
-	for _, e := range entries {
-		if unwanted(e) {
+	for _, element := range entries {
+		if e := element.Value.(*entry); unwanted(e) {
 			_ = c.remove(e.Key, e).delete()
 		}
 	}

@@ -16,11 +16,8 @@ import (
 //
 // The error matches [durable.ErrNotFound] if the key has no data, and [ErrNotDatabase] if
 // it has another kind of log. After an error, path is unchanged.
-func Export(ctx context.Context, logs *durable.Store, key, path string) error {
-	return opError("export", key, export(ctx, logs, key, path))
-}
-
-func export(ctx context.Context, logs *durable.Store, key, path string) error {
+func Export(ctx context.Context, logs *durable.Store, key, path string) (err error) {
+	defer func() { err = opError("export", key, err) }()
 	file, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".*.tmp")
 	if err != nil {
 		return err

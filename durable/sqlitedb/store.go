@@ -199,7 +199,7 @@ func (s *Store) withImage(ctx context.Context, key string, f func(context.Contex
 // that Open only has to fetch the latest commits. It needs no lease, writes nothing to
 // the backend, and can be used as fleet.Config.Warm. A key without data is not an error.
 func (s *Store) Warm(ctx context.Context, key string) error {
-	err := s.withImage(ctx, key, func(ctx context.Context, m *image) (err error) {
+	err := s.withImage(ctx, key, func(ctx context.Context, m *image) error {
 		position, err := s.logs.Replay(ctx, key, m.replayOptions())
 		if err == nil {
 			m.position = position
