@@ -39,53 +39,13 @@ func execute(b *testing.B, db *sql.DB, statement string, args ...any) {
 	must(b, err)
 }
 
-// rate returns how many calls per second some writers complete.
-func rate(b *testing.B, writers int, write func() error) float64 {
-	var count atomic.Int64
-	var all sync.WaitGroup
-	start := time.Now()
-	for range writers {
-		all.Go(func() {
-			for ; time.Since(start) < 700*time.Millisecond; count.Add(1) {
-				if err := write(); err != nil {
-					b.Error(err)
-					return
-				}
-			}
-		})
-	}
-	all.Wait()
-	return float64(count.Load()) / time.Since(start).Seconds()
-}
-
-// Durable inserts of 100 bytes, compared with plain SQLite in WAL mode with synchronous=FULL.
-func BenchmarkCommit(b *testing.B) {
-	for _, writers := range []int{1, 64} {
-		b.Run(fmt.Sprint("writers=", writers), func(b *testing.B) {
-			w := newWorld(b)
-			d := w.open(w.replica(sqlitedb.Config{}))
-			inserter := func(path string) func() error {
-				db := pool(b, "modernc", path)
-				b.Cleanup(func() { db.Close() })
-				execute(b, db, "CREATE TABLE t(v)")
-				insert, err := db.Prepare("INSERT INTO t VALUES(randomblob(100))")
-				must(b, err)
-				return func() error { _, err := insert.Exec(); return err }
-			}
-			plain := inserter(filepath.Join(b.TempDir(), "plain.db") + "?_pragma=journal_mode(wal)&_pragma=synchronous(full)")
-			ours := inserter(d.Path() + unsynced)
-			var plainRates, ourRates, ratios []float64
-			for range 5 * b.N {
-				p := rate(b, writers, plain)
-				o := rate(b, writers, func() error { return errors.Join(ours(), d.Sync(b.Context())) })
-				plainRates, ourRates, ratios = append(plainRates, p), append(ourRates, o), append(ratios, o/p)
-			}
-			b.ReportMetric(0, "ns/op")
-			b.ReportMetric(median(plainRates), "plain-commits/s")
-			b.ReportMetric(median(ourRates), "commits/s")
-			b.ReportMetric(median(ratios), "x-plain")
-		})
-	}
+// seed writes a database with rows of random bytes, and returns its path.
+func seed(b *testing.B, rows, size int) string {
+	path := filepath.Join(b.TempDir(), "seed.db")
+	a := connect(b, "mattn", path+"?_sync=off&_journal=off")
+	defer a.close()
+	must(b, a.exec("CREATE TABLE t(v);"+fill(rows, size)))
+	return path
 }
 
 // A tenant is a database with rows of about one page, and its replicas.
@@ -100,10 +60,7 @@ type tenant struct {
 // newTenant imports a database, and leaves it open with 100 records after its snapshot.
 func newTenant(b *testing.B, w *world, megabytes int) (*tenant, *sqlitedb.Store) {
 	t, s := &tenant{world: w, b: b, rows: megabytes * 1_000_000 / 4096}, w.replica(sqlitedb.Config{})
-	path := filepath.Join(b.TempDir(), "seed.db")
-	a := connect(b, "mattn", path+"?_sync=off&_journal=off")
-	must(b, a.exec("CREATE TABLE t(v);"+fill(t.rows, 4000)))
-	a.close()
+	path := seed(b, t.rows, 4000)
 	d, err := s.Open(b.Context(), key, w.lease(), sqlitedb.Options{Import: path})
 	must(b, errors.Join(err, os.Remove(path)))
 	t.d, t.db = d, pool(b, "modernc", d.Path()+unsynced)
