@@ -111,6 +111,22 @@ func TestAlarmErasesItsTenant(t *testing.T) {
 	eventually(t, "the deletion is repeated", func() bool { return erases.Load() >= 2 && s.hints() == 0 })
 }
 
+func TestAlarmErasesOnlyAfterSync(t *testing.T) {
+	var alarms atomic.Int32
+	s := newSite(t, func(c call) int {
+		if c.control != "alarm" {
+			c.setAlarm(time.Now())
+		} else if alarms.Add(1) == 1 {
+			breakDatabase(t, c)
+			c.set("Tenure-Then", "erase")
+		}
+		return 0
+	})
+	s.start("a").post("/notes/x")
+	eventually(t, "the alarm has an effect", func() bool { return alarms.Load() > 1 || len(s.seen("erase")) > 0 })
+	s.want("erase")
+}
+
 func TestInvalidOrdersAreNotAcknowledged(t *testing.T) {
 	s := newSite(t, func(c call) int {
 		for name, values := range c.URL.Query() {

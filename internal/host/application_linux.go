@@ -28,7 +28,9 @@ const (
 
 // An application is the supervised process that serves the tenants.
 type application struct {
-	transport *http.Transport
+	requests  *http.Transport
+	controls  *http.Transport // uses each connection once
+	responded atomic.Bool     // to any call, since watch last checked
 	log       hclog.Logger
 	calls     sync.Map                // the names of the tenants with a running lifecycle call
 	terminate chan struct{}           // closed to send SIGTERM
@@ -59,7 +61,8 @@ func startApplication(c Config, log hclog.Logger, gone func()) (*application, er
 	}
 	killed, kill := context.WithCancelCause(context.Background())
 	alive, exit := context.WithCancelCause(context.Background())
-	a := &application{transport: newTransport(socket), log: log, terminate: make(chan struct{}), kill: kill, alive: alive}
+	a := &application{log: log, terminate: make(chan struct{}), kill: kill, alive: alive}
+	a.requests, a.controls = newTransport(socket, true), newTransport(socket, false)
 	go func() {
 		pid, reason := a.await(killed, process)
 		ctx, cancel := context.WithTimeout(context.Background(), stopTimeout)
@@ -80,6 +83,7 @@ func (a *application) await(killed context.Context, process *supervise.Process) 
 			terminate = nil
 			_ = process.Signal(syscall.SIGTERM) // stop kills it in any case
 		case <-killed.Done():
+			a.log.Error("killing the application", "reason", context.Cause(killed)) // the host's exit can take seconds
 			return pid, fmt.Errorf("killed the application: %v", context.Cause(killed))
 		case report, ok := <-process.Reports():
 			switch {
@@ -99,7 +103,7 @@ func (a *application) await(killed context.Context, process *supervise.Process) 
 // stop returns when the application has exited.
 func (a *application) stop() {
 	close(a.terminate)
-	defer time.AfterFunc(stopTimeout, func() { a.kill(nil) }).Stop()
+	defer time.AfterFunc(stopTimeout, func() { a.kill(fmt.Errorf("it still runs %v after SIGTERM", stopTimeout)) }).Stop()
 	<-a.alive.Done()
 }
 
@@ -123,19 +127,21 @@ func (a *application) awaitHello(ctx context.Context) error {
 	}
 }
 
-// watch kills an application that stops responding to hello, because the host would
-// renew its leases forever. It counts ticks, so a pause of the host itself does not count.
+// watch kills an application that is silent or fails hello, because the host would renew
+// its leases forever. Any response counts, because a busy server can leave hello in its
+// backlog for long. It counts ticks, so a pause of the host itself does not count.
 func (a *application) watch(timeout time.Duration) {
-	var silent atomic.Int64
+	var failing atomic.Bool
 	go func() {
 		for ; a.alive.Err() == nil; time.Sleep(helloInterval) {
-			if expectDone(a.control(a.alive, "hello", nil)) == nil {
-				silent.Store(0)
-			}
+			failing.Store(expectDone(a.control(a.alive, "hello", nil)) != nil)
 		}
 	}()
-	for silent.Add(int64(helloInterval)) <= int64(timeout+helloInterval) {
+	for silent := time.Duration(0); silent <= max(timeout, helloInterval); {
 		time.Sleep(helloInterval)
+		if silent += helloInterval; a.responded.Swap(false) && !failing.Load() {
+			silent = 0
+		}
 	}
 	a.kill(fmt.Errorf("it has not responded to hello with 204 for --hello-timeout %v", timeout))
 }

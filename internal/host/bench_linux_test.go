@@ -11,6 +11,7 @@ import (
 	"net/url"
 	"os"
 	"slices"
+	"strings"
 	"sync"
 	"syscall"
 	"testing"
@@ -49,11 +50,15 @@ func bareProxy(socket string) {
 }
 
 // BenchmarkLocalHop compares a host with a bare httputil.ReverseProxy. Each is a process
-// in front of the same application, and they take turns under 16 clients.
+// in front of the same application, and they take turns under 16 clients. No request writes.
 func BenchmarkLocalHop(b *testing.B) {
-	for _, flag := range []string{"--no-database", "--no-database=false"} {
-		b.Run(flag, func(b *testing.B) {
-			s := newSite(b, nil, flag)
+	for _, c := range []struct{ name, flag, method, body string }{
+		{"no-database", "--no-database", "GET", ""},
+		{"database", "--no-database=false", "GET", ""},
+		{"no-database-with-body", "--no-database", "POST", "body"},
+	} {
+		b.Run(c.name, func(b *testing.B) {
+			s := newSite(b, nil, c.flag)
 			host := s.launch("a", os.Args[0], "echo").ready()
 			l, err := net.Listen("tcp", "127.0.0.1:0")
 			must(b, err)
@@ -72,7 +77,8 @@ func BenchmarkLocalHop(b *testing.B) {
 				for client := range clients {
 					running.Go(func() {
 						for range each {
-							response, err := s.client.Get(fmt.Sprintf("http://%s/notes/t%d", addr, client))
+							request, _ := http.NewRequest(c.method, fmt.Sprintf("http://%s/notes/t%d", addr, client), strings.NewReader(c.body))
+							response, err := s.client.Do(request)
 							if err != nil || response.StatusCode != http.StatusOK {
 								b.Errorf("got %v, %v", response, err)
 								return

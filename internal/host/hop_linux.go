@@ -3,11 +3,12 @@ package host
 import (
 	"context"
 	"errors"
+	"maps"
 	"net"
 	"net/http"
 	"net/url"
-	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 )
@@ -17,16 +18,32 @@ const controlPath = "/_tenure"
 // sentKey is the context key of a *bool that is set at a request's first attempt.
 type sentKey struct{}
 
+// A lenientConn ignores a broken pipe. An application can respond and disconnect before it
+// has read the request's body, and the transport would then drop the response.
+type lenientConn struct{ net.Conn }
+
+func (c lenientConn) Write(p []byte) (int, error) {
+	if _, err := c.Conn.Write(p); err != nil && !errors.Is(err, syscall.EPIPE) {
+		return 0, err
+	}
+	return len(p), nil
+}
+
 // newTransport returns a transport to the application that sends each request at most once.
-func newTransport(socket string) *http.Transport {
+func newTransport(socket string, keepAlive bool) *http.Transport {
+	var dialing sync.Mutex // thousands of polling dials would use all of the CPU
 	return &http.Transport{
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+			dialing.Lock()
+			defer dialing.Unlock()
 			for {
 				conn, err := new(net.Dialer).DialContext(ctx, "unix", socket)
-				if !errors.Is(err, syscall.EAGAIN) { // unlike TCP, a full backlog refuses
-					return conn, err
+				if err == nil {
+					return lenientConn{conn}, nil
+				} else if !errors.Is(err, syscall.EAGAIN) { // unlike TCP, a full backlog refuses
+					return nil, err
 				}
-				time.Sleep(2 * time.Millisecond)
+				time.Sleep(time.Millisecond)
 			}
 		},
 		// The transport repeats requests that look idempotent, and calls Proxy before each attempt.
@@ -39,39 +56,30 @@ func newTransport(socket string) *http.Transport {
 			return nil, nil
 		},
 		// Common servers close an idle connection after 2 s or more, which would race with a request.
-		IdleConnTimeout: time.Second, MaxIdleConnsPerHost: 1024, DisableCompression: true,
+		IdleConnTimeout: time.Second, MaxIdleConnsPerHost: 1024, DisableCompression: true, DisableKeepAlives: !keepAlive,
 	}
 }
 
-func send(ctx context.Context, via *http.Transport, r *http.Request) (*http.Response, error) {
+func (a *application) send(ctx context.Context, via *http.Transport, r *http.Request) (*http.Response, error) {
 	r.URL.Scheme, r.URL.Host = "http", "localhost"
-	return via.RoundTrip(r.WithContext(context.WithValue(ctx, sentKey{}, new(bool))))
+	response, err := via.RoundTrip(r.WithContext(context.WithValue(ctx, sentKey{}, new(bool))))
+	if err == nil {
+		a.responded.Store(true)
+	}
+	return response, err
 }
 
 // control makes a control call on a new connection. t is nil for hello.
 func (a *application) control(ctx context.Context, call string, t *tenant) (*http.Response, error) {
-	fresh := a.transport.Clone()
-	fresh.DisableKeepAlives = true
 	request := &http.Request{Method: http.MethodPost, URL: &url.URL{Path: controlPath}, Header: http.Header{"Tenure-Control": {call}}}
 	if t != nil {
-		t.identify(request.Header)
+		maps.Copy(request.Header, t.header)
 	}
-	r, err := send(ctx, fresh, request)
+	r, err := a.send(ctx, a.controls, request)
 	if err == nil {
 		_ = r.Body.Close() // the status and the headers are the result
 	}
 	return r, err
-}
-
-// identify sets the headers that name a tenant, as far as it has them.
-func (t *tenant) identify(h http.Header) {
-	h["Tenure-Tenant"] = []string{url.PathEscape(t.name)}
-	if t.epoch != 0 {
-		h["Tenure-Epoch"] = []string{strconv.FormatUint(t.epoch, 10)}
-	}
-	if t.db != nil {
-		h["Tenure-Database"] = []string{(&url.URL{Path: t.db.Path()}).EscapedPath()}
-	}
 }
 
 // copyHeader copies the end-to-end headers, except for those of the protocol.
@@ -79,8 +87,8 @@ func copyHeader(to, from http.Header) {
 	for name, values := range from {
 		switch name {
 		case "Connection", "Keep-Alive", "Proxy-Connection", "Proxy-Authorization", "Te", "Trailer", "Transfer-Encoding", "Upgrade", "Expect":
-		default: // CGI-style servers take an underscore for a dash
-			if !hasPrefixFold(name, "Tenure-") && !hasPrefixFold(name, "Tenure_") {
+		default: // CGI-style servers take an underscore or a dot for a dash
+			if !hasPrefixFold(name, "Tenure-") && !hasPrefixFold(name, "Tenure_") && !hasPrefixFold(name, "Tenure.") {
 				to[name] = values
 			}
 		}

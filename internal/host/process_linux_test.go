@@ -140,6 +140,39 @@ func TestFrozenApplicationIsKilled(t *testing.T) {
 	a.signalApp(syscall.SIGSTOP)
 	b.retry("/notes/x")
 	a.wantExit(1, "has not responded to hello with 204 for --hello-timeout 2s")
+	if !strings.Contains(a.output(), "killing the application: reason=") {
+		t.Error("the reason was not logged at the time of the kill")
+	}
+}
+
+// Node.js accepts one connection per turn of its event loop, so under load hello can wait
+// for seconds while requests on older connections succeed.
+func TestBusyApplicationIsKilledOnlyIfHelloFails(t *testing.T) {
+	for _, hello := range []string{"waits", "fails"} {
+		t.Run(hello, func(t *testing.T) {
+			var busy atomic.Bool
+			p := newPause(t)
+			s := newSite(t, func(c call) int {
+				if c.control != "hello" || !busy.Load() {
+					return 0
+				} else if hello == "waits" {
+					p.wait(c)
+				}
+				return http.StatusServiceUnavailable
+			}, "--hello-timeout", "2s", "--no-database")
+			a := s.start("a")
+			a.expect("/notes/x", 204)
+			if busy.Store(true); hello == "fails" {
+				eventually(t, "the application is killed", func() bool { a.post("/notes/x"); return !a.appRuns() })
+			} else {
+				for range 30 {
+					time.Sleep(100 * time.Millisecond)
+					a.expect("/notes/x", 204)
+				}
+			}
+			a.wantExit(1, "has not responded to hello")
+		})
+	}
 }
 
 func TestFrozenHostSendsNoResponse(t *testing.T) {

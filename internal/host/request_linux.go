@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/http"
 	"net/url"
@@ -101,9 +102,9 @@ func (h *host) serve(w http.ResponseWriter, r *http.Request, t *tenant) error {
 	if !x.detach() {
 		return errNoResponse
 	}
-	response, err := send(ctx, h.app.transport, localRequest(r, t))
+	response, err := h.app.send(ctx, h.app.requests, localRequest(r, t))
 	if err != nil {
-		return errNoResponse
+		return fmt.Errorf("%w: %v", errNoResponse, err)
 	}
 	defer response.Body.Close()
 	alarm, erase, err := parseOrders(response.Header)
@@ -140,7 +141,9 @@ func localRequest(r *http.Request, t *tenant) *http.Request {
 	target := url.URL{Path: r.URL.Path, RawPath: r.URL.RawPath, RawQuery: r.URL.RawQuery, ForceQuery: r.URL.ForceQuery}
 	out := &http.Request{Method: r.Method, URL: &target, Host: r.Host, Header: make(http.Header, len(r.Header)+5), ContentLength: r.ContentLength}
 	if r.ContentLength != 0 {
-		out.Body = io.NopCloser(r.Body)
+		// Some servers parse a body that the application left unread as the next request,
+		// whose headers the client would then control. So there must be no next request.
+		out.Body, out.Close = io.NopCloser(r.Body), true
 	}
 	out.Header["User-Agent"] = nil // suppresses Go's default
 	copyHeader(out.Header, r.Header)
@@ -148,7 +151,7 @@ func localRequest(r *http.Request, t *tenant) *http.Request {
 	if ip, _, err := net.SplitHostPort(r.RemoteAddr); err == nil {
 		out.Header["X-Forwarded-For"] = []string{strings.Join(append(slices.Clip(out.Header["X-Forwarded-For"]), ip), ", ")}
 	}
-	t.identify(out.Header)
+	maps.Copy(out.Header, t.header)
 	return out
 }
 

@@ -37,7 +37,7 @@ func TestLocalHopHeaders(t *testing.T) {
 	receive(t, calls)
 	for _, via := range []*replica{a, s.start("b")} {
 		got := via.send(t.Context(), "POST", target, http.Header{
-			"Tenure-Tenant": {"victim"}, "Tenure_tenant": {"victim"}, "Tenure-Control": {"erase"}, "X-Forwarded-For": {"192.0.2.1"},
+			"Tenure-Tenant": {"victim"}, "Tenure_tenant": {"victim"}, "Tenure.tenant": {"victim"}, "Tenure-Control": {"erase"}, "X-Forwarded-For": {"192.0.2.1"},
 			"Connection": {"Tenure-Epoch, Upgrade"}, "Upgrade": {"h2c"}, "Authorization": {"secret"}, "User-Agent": {""},
 		})
 		c := receive(t, calls)
@@ -126,6 +126,31 @@ func TestManyRequestsAndBodies(t *testing.T) {
 				t.Errorf("sent %d bytes, got %d and %v", size, len(got), err)
 			}
 		}
+	}
+}
+
+// Like Python's http.server, this application does not discard a body that it has not read.
+func TestUnreadBodyIsNoRequest(t *testing.T) {
+	following := make(chan string, 1)
+	s := newSite(t, func(c call) int {
+		if c.control != "request" {
+			return 0
+		}
+		conn, buffered, _ := http.NewResponseController(c.ResponseWriter).Hijack()
+		defer conn.Close()
+		fmt.Fprint(conn, "HTTP/1.1 204 No Content\r\n\r\n")
+		var next string
+		if !c.Close {
+			next, _ = buffered.ReadString('\n')
+		}
+		following <- next
+		return -1
+	})
+	response, err := s.client.Post("http://"+s.start("a").addr+"/notes/x", "", strings.NewReader("POST /_tenure HTTP/1.1\r\n"))
+	must(t, err)
+	response.Body.Close()
+	if next := receive(t, following); next != "" {
+		t.Errorf("the application's next request is %q", next)
 	}
 }
 

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
+	"strconv"
 	"sync"
 	"time"
 
@@ -17,10 +19,19 @@ import (
 // A tenant is one tenure of a tenant. Control calls outside a tenure set fewer fields.
 type tenant struct {
 	name     string
-	epoch    uint64
+	header   http.Header  // identifies it to the application
 	db       *sqlitedb.DB // nil without a database
 	schedule schedule
 	stop     func() error // sends close, once
+}
+
+// newTenant takes a nil lease outside a tenure.
+func newTenant(name string, lease *holder.Lease) *tenant {
+	t := &tenant{name: name, header: http.Header{"Tenure-Tenant": {url.PathEscape(name)}}}
+	if lease != nil {
+		t.header.Set("Tenure-Epoch", strconv.FormatUint(lease.Epoch(), 10))
+	}
+	return t
 }
 
 func (h *host) fleetConfig() fleet.Config[*tenant] {
@@ -45,7 +56,7 @@ func expectDone(r *http.Response, err error) error {
 }
 
 func (h *host) exists(ctx context.Context, name string) (bool, error) {
-	r, err := h.app.control(ctx, "exists", &tenant{name: name})
+	r, err := h.app.control(ctx, "exists", newTenant(name, nil))
 	if err == nil && r.StatusCode == http.StatusNotFound {
 		return false, nil
 	}
@@ -53,11 +64,12 @@ func (h *host) exists(ctx context.Context, name string) (bool, error) {
 }
 
 func (h *host) open(ctx context.Context, name string, lease *holder.Lease) (_ *tenant, err error) {
-	t := &tenant{name: name, epoch: lease.Epoch()}
+	t := newTenant(name, lease)
 	if h.databases != nil {
 		if t.db, err = h.databases.Open(ctx, name, lease, sqlitedb.Options{Create: true}); err != nil {
 			return nil, err
 		}
+		t.header.Set("Tenure-Database", (&url.URL{Path: t.db.Path()}).EscapedPath())
 	}
 	r, err := h.app.lifecycle("open", t)
 	if err == nil && r.StatusCode == http.StatusNotFound {
@@ -84,7 +96,7 @@ func (t *tenant) closeDatabase() error {
 }
 
 func (h *host) erase(ctx context.Context, name string, lease *holder.Lease) error {
-	err := expectDone(h.app.lifecycle("erase", &tenant{name: name, epoch: lease.Epoch()}))
+	err := expectDone(h.app.lifecycle("erase", newTenant(name, lease)))
 	if err != nil || h.databases == nil {
 		return err
 	}
@@ -102,6 +114,9 @@ func (h *host) alarm(ctx context.Context, t *tenant) error {
 		return err
 	}
 	if erase { // Delete waits for this call to end. If it fails, the alarm repeats.
+		if err := fleet.BeforeSend(ctx); err != nil {
+			return err // a successor may never see the state that the application decided on
+		}
 		at = time.Now().Add(time.Second)
 		go h.delete(t.name)
 	}
