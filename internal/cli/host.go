@@ -61,8 +61,8 @@ func prepareHost(c *call) action {
 	return func(context.Context) (err error) {
 		if len(config.Argv) == 0 {
 			return c.usage("the command is missing: write it after '--'")
-		} else if c.given("tenant-header") && (c.given("route") || !regexp.MustCompile(`^[\w-]+$`).MatchString(*header)) {
-			return c.usage("--tenant-header %q: must be a header's name, and cannot be combined with --route", *header)
+		} else if c.given("tenant-header") && (c.given("route") || strings.EqualFold(*header, "Host") || !regexp.MustCompile(`^[\w-]+$`).MatchString(*header)) {
+			return c.usage("--tenant-header %q: must be a header's name other than Host, and cannot be combined with --route", *header)
 		}
 		if config.Path, err = osexec.LookPath(config.Argv[0]); err != nil {
 			return notFound(err)

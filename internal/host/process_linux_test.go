@@ -60,6 +60,7 @@ func TestBadArgumentsCreateNothing(t *testing.T) {
 		"--route /{tenant}/a --route /a/{tenant}": "conflicts",
 		"--route /{tenant} --tenant-header A":     "cannot be combined",
 		"--tenant-header a:b":                     "a header's name",
+		"--tenant-header host":                    "other than Host",
 		"--idle 0s":                               "--idle 0s: must be",
 		"--max-open 0":                            "--max-open",
 		"--ttl 1ms":                               "--ttl",
