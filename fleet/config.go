@@ -32,12 +32,12 @@ type Cluster interface {
 // Open is a gateway: it owns no tenants and forwards every request.
 type Config[T any] struct {
 	// Name identifies the fleet, and is the same on all replicas. The fleet's keys start
-	// with it and a slash. At most 64 bytes, without a slash.
+	// with it and a slash. At most 64 bytes, without "/" or "?".
 	Name string
 	// Cluster holds the leases. Close the fleet first: it never closes the cluster.
 	Cluster Cluster
 	// Replica is this replica's unique name, which it keeps across restarts. At most
-	// 64 bytes, without a slash.
+	// 64 bytes, without "/" or "?".
 	Replica string
 	// Addr is where other replicas reach this replica's handlers: HOST:PORT or
 	// https://HOST:PORT. It is empty if requests are not forwarded over HTTP.
