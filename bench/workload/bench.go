@@ -76,6 +76,7 @@ var All = []Workload{
 	{"stability", false, (*Bench).stability},
 	{"expiry", false, (*Bench).expiry},
 	{"fleet", false, (*Bench).fleet},
+	{"planner", false, (*Bench).planner},
 	{"request", false, (*Bench).request},
 	{"demand", false, (*Bench).demand},
 	{"service", false, (*Bench).service},

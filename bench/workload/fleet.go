@@ -41,8 +41,7 @@ func (b *Bench) fleet(ctx context.Context) error {
 		if system == contender.Tenure {
 			failures = append(failures,
 				b.fleetOf(ctx, system, "full", func(ctx context.Context, c *cluster.Cluster) error { return b.largeFleet(ctx, c, b.Leases, "/100k") }),
-				b.fleetOf(ctx, system, "will", b.willOfReplica),
-				b.planner(ctx))
+				b.fleetOf(ctx, system, "will", b.willOfReplica))
 		}
 	}
 	return errors.Join(failures...)

@@ -18,66 +18,46 @@ import (
 // keys then expire together.
 const etcdSharedLease = "etcd-shared-lease"
 
-// renewSome measures how much of a core all three servers take together to have
-// a hundred thousand leases with a TTL of ten seconds renewed, by a hundred
-// holders: for etcd by streamed keep-alives. All systems are at it at the same
-// time, and each round is a window of that.
+// renewSome measures the CPU time that three servers need to keep 100,000 keys of 100
+// holders alive, with a TTL of 10 s. etcd gets streamed keep-alives. The systems run one
+// after the other, so that an overloaded one cannot starve the others.
 func (b *Bench) renewSome(ctx context.Context) error {
-	var keeping []keeper
-	defer func() {
-		for _, k := range keeping {
-			k.stop()
-			k.home.Close()
-		}
-	}()
-	for _, system := range b.only(etcdSharedLease, contender.Etcd, contender.Tenure) {
-		c, err := b.start(ctx, kindOf(system))
-		if err != nil {
-			return err
-		}
-		k := keeper{system: system, home: c, stop: func() {}}
-		keeping = append(keeping, k)
-		if err := keeping[len(keeping)-1].begin(ctx, b); err != nil {
+	for _, system := range b.only(contender.Tenure, etcdSharedLease, contender.Etcd) {
+		if err := b.renewSomeOn(ctx, system); err != nil {
 			return fmt.Errorf("renewals of %s: %w", system, err)
 		}
-	}
-	time.Sleep(renewTTL)
-	for _, k := range keeping {
-		if err := b.profile(k.home, "renew-100k"); err != nil {
-			return err
-		}
-	}
-	for range b.Rounds {
-		if err := b.window(keeping); err != nil {
-			return err
-		}
-	}
-	for _, k := range keeping {
-		b.Results.Add("renew/100k/lost", k.system, "leases lost", float64(k.lost()))
 	}
 	return nil
 }
 
-// window measures one window of all that are at it.
-func (b *Bench) window(keeping []keeper) error {
-	before := make([]time.Duration, len(keeping))
-	began := time.Now()
-	for i, k := range keeping {
-		var err error
-		if before[i], err = k.home.CPU(); err != nil {
+func (b *Bench) renewSomeOn(ctx context.Context, system string) error {
+	c, err := b.start(ctx, kindOf(system))
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	k := keeper{system: system, home: c, stop: func() {}}
+	defer func() { k.stop() }()
+	if err := k.begin(ctx, b); err != nil {
+		return err
+	}
+	time.Sleep(renewTTL)
+	if err := b.profile(c, "renew-100k-"+system); err != nil {
+		return err
+	}
+	for range b.Rounds {
+		began := time.Now()
+		before, errBefore := c.CPU()
+		time.Sleep(b.Window)
+		after, errAfter := c.CPU()
+		if err := errors.Join(errBefore, errAfter); err != nil {
 			return err
 		}
+		cores := (after - before).Seconds() / time.Since(began).Seconds()
+		b.Results.Add("renew/100k", system, "cores", cores)
+		b.logf("renew/100k: the servers of %s use %.3f cores", system, cores)
 	}
-	time.Sleep(b.Window)
-	for i, k := range keeping {
-		after, err := k.home.CPU()
-		if err != nil {
-			return err
-		}
-		cores := (after - before[i]).Seconds() / time.Since(began).Seconds()
-		b.Results.Add("renew/100k", k.system, "cores", cores)
-		b.logf("renew/100k: the servers of %s use %.3f cores", k.system, cores)
-	}
+	b.Results.Add("renew/100k/lost", system, "leases lost", float64(k.lost()))
 	return nil
 }
 

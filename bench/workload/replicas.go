@@ -170,7 +170,7 @@ func (b *Bench) measure(l load) (count int, rate float64, _ error) {
 	latencies, errs := make([][]time.Duration, l.callers), make([]error, l.callers)
 	var failed atomic.Int64
 	var callers sync.WaitGroup
-	began := time.Now()
+	began, ownCPU := time.Now(), cluster.ProcessorTime()
 	for i := range l.callers {
 		callers.Go(func() {
 			for sent := began; sent.Sub(began) < l.duration; sent = time.Now() {
@@ -184,7 +184,7 @@ func (b *Bench) measure(l load) (count int, rate float64, _ error) {
 		})
 	}
 	callers.Wait()
-	took := time.Since(began)
+	took, ownCPU := time.Since(began), cluster.ProcessorTime()-ownCPU
 	after, err := l.servers.usage()
 	all := slices.Concat(latencies...)
 	if err != nil || len(all) == 0 {
@@ -196,6 +196,7 @@ func (b *Bench) measure(l load) (count int, rate float64, _ error) {
 	b.Results.Add(l.name+"/p50", l.system, "ms", milliseconds(quantile(all, 0.5)))
 	b.Results.Add(l.name+"/p99", l.system, "ms", milliseconds(quantile(all, 0.99)))
 	b.Results.Add(l.name+"/replica-cpu", l.system, "µs", float64((after.CPU-before.CPU).Microseconds())/float64(len(all)))
+	b.Results.Add(l.name+"/client-cpu", l.system, "µs", float64(ownCPU.Microseconds())/float64(len(all)))
 	b.Results.Add(l.name+"/failed", l.system, "requests", float64(failed.Load()))
 	return len(all), rate, nil
 }

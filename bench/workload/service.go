@@ -32,6 +32,8 @@ const (
 type notesService struct {
 	replicas
 	name     string
+	nodes    []string
+	database string // the URL of its PostgreSQL, if it uses that
 	hasStore bool
 }
 
@@ -51,6 +53,31 @@ func (s notesService) backendRequests(ctx context.Context) (float64, error) {
 		return 0, nil
 	}
 	return scrape(ctx, "tenure_store_request_seconds_count", s.replicas[0].Addr, s.replicas[1].Addr, s.replicas[2].Addr)
+}
+
+// databaseCPU returns the CPU time of each PostgreSQL process, by its ID. It needs Linux.
+func (s notesService) databaseCPU(ctx context.Context) (map[int]time.Duration, error) {
+	if s.database == "" {
+		return nil, nil
+	}
+	conn, err := pgx.Connect(ctx, s.database)
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close(ctx)
+	rows, _ := conn.Query(ctx, "SELECT pid FROM pg_stat_activity WHERE pid <> pg_backend_pid()") // CollectRows returns the error
+	pids, err := pgx.CollectRows(rows, pgx.RowTo[int])
+	used := make(map[int]time.Duration)
+	for _, pid := range pids {
+		if text, err := os.ReadFile(fmt.Sprintf("/proc/%d/schedstat", pid)); err == nil { // it may have exited
+			var running time.Duration
+			if _, err := fmt.Sscan(string(text), &running); err != nil {
+				return nil, err
+			}
+			used[pid] = running
+		}
+	}
+	return used, err
 }
 
 // fill writes the notes of n tenants, one tenant at a time in each caller.
@@ -111,6 +138,7 @@ func (b *Bench) startNotes(ctx context.Context, name string, idle time.Duration)
 		spec.Store = "s3://durable/" + unique + "?endpoint=" + os.Getenv("DURABLE_S3")
 	default:
 		spec.Store = os.Getenv("DURABLE_POSTGRES") + "&search_path=" + unique
+		s.database = spec.Store
 		err = execSQL(ctx, spec.Store, "CREATE SCHEMA "+unique+";"+replica.StatelessTable)
 	}
 	if err != nil {
@@ -125,7 +153,7 @@ func (b *Bench) startNotes(ctx context.Context, name string, idle time.Duration)
 	if spec.Servers, err = cluster.FreeAddrs(3); err != nil {
 		return s, err
 	}
-	s = notesService{name: name, hasStore: spec.System != replica.Stateless}
+	s.name, s.nodes, s.hasStore = name, spec.Servers, spec.System != replica.Stateless
 	s.replicas, err = startReplicas(3, spec)
 	return s, err
 }
@@ -190,16 +218,28 @@ func (b *Bench) serviceRates(ctx context.Context, names []string) error {
 	return nil
 }
 
-// measureNotes records a load, and its backend requests per operation.
+// measureNotes records a load, and its backend requests and database CPU time per operation.
 func (b *Bench) measureNotes(ctx context.Context, s notesService, l load) (rate float64, _ error) {
 	l.system, l.servers = s.name, s.replicas
 	before, errBefore := s.backendRequests(ctx)
+	cpuBefore, errCPUBefore := s.databaseCPU(ctx)
 	count, rate, err := b.measure(l)
+	cpuAfter, errCPUAfter := s.databaseCPU(ctx)
 	after, errAfter := s.backendRequests(ctx)
-	if err = errors.Join(errBefore, err, errAfter); err == nil && s.hasStore {
+	if err = errors.Join(errBefore, errCPUBefore, err, errCPUAfter, errAfter); err != nil {
+		return 0, err
+	}
+	if s.hasStore {
 		b.Results.Add(l.name+"/backend-requests", s.name, "per operation", (after-before)/float64(count))
 	}
-	return rate, err
+	if len(cpuAfter) > 0 {
+		var used time.Duration
+		for pid, after := range cpuAfter {
+			used += after - cpuBefore[pid]
+		}
+		b.Results.Add(l.name+"/database-cpu", s.name, "µs", float64(used.Microseconds())/float64(count))
+	}
+	return rate, nil
 }
 
 // serviceWakes measures the first read of tenants that have data and are asleep.
