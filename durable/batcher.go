@@ -2,6 +2,7 @@ package durable
 
 import (
 	"context"
+	"runtime"
 	"slices"
 	"sync"
 )
@@ -13,6 +14,9 @@ type batcher[T any] struct {
 	run     func(context.Context, []T) error
 	lanes   int // how many batches with waiters can run concurrently
 	maxSize int // of the calls in one batch
+	// gather makes a batch wait for the goroutines that are ready to run. Otherwise the
+	// first of many callers that wake together would get a batch of its own.
+	gather bool
 
 	mu      sync.Mutex
 	queue   []*batch[T]
@@ -52,7 +56,7 @@ func (b *batcher[T]) join(call T, size int) *batch[T] {
 		b.queue = append(b.queue, &batch[T]{ctx: ctx, cancel: cancel, done: make(chan struct{})})
 		if b.running < b.lanes {
 			b.running++
-			go b.runNext()
+			go b.runLane()
 		}
 	}
 	last := b.queue[len(b.queue)-1]
@@ -70,18 +74,25 @@ func (b *batcher[T]) leave(left *batch[T]) {
 	}
 }
 
-// runNext passes its lane on when the batch ends or its last waiter leaves. A driver that
-// ignores the cancellation on a dead connection thus blocks no later call.
-func (b *batcher[T]) runNext() {
-	if next := b.pop(); next != nil {
-		context.AfterFunc(next.ctx, b.runNext)
+// runLane passes its lane to another goroutine if a batch's last waiter leaves. A driver
+// that ignores the cancellation on a dead connection thus blocks no later call.
+func (b *batcher[T]) runLane() {
+	for next := b.pop(); next != nil; next = b.pop() {
+		stop := context.AfterFunc(next.ctx, b.runLane)
 		next.err = b.run(next.ctx, next.calls)
+		passedOn := !stop()
 		next.cancel()
 		close(next.done)
+		if passedOn {
+			return
+		}
 	}
 }
 
 func (b *batcher[T]) pop() *batch[T] {
+	if b.gather {
+		runtime.Gosched()
+	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if len(b.queue) == 0 {

@@ -98,8 +98,8 @@ type objectRow struct {
 
 func newPostgres(db *sql.DB, schema string) *postgresBackend {
 	p := &postgresBackend{db: db, sql: newStatements(schema)}
-	p.heads = batcher[*headRow]{run: p.readHeads, lanes: postgresLanes, maxSize: batchBytes}
-	p.puts = batcher[objectRow]{run: p.putObjects, lanes: postgresLanes, maxSize: batchBytes}
+	p.heads = batcher[*headRow]{run: p.readHeads, lanes: postgresLanes, maxSize: batchBytes, gather: true}
+	p.puts = batcher[objectRow]{run: p.putObjects, lanes: postgresLanes, maxSize: batchBytes, gather: true}
 	return p
 }
 
