@@ -74,7 +74,8 @@ func newStatements(schema string) statements {
 		createTables: `DO $$ BEGIN IF to_regclass('` + prefix + `tenure_heads') IS NULL THEN
 			PERFORM pg_advisory_xact_lock(hashtext('tenure_heads'));` + createSchema + qualify(PostgresSchema) + `END IF; END $$`,
 
-		heads: define(`SELECT n, version, data FROM unnest(string_to_array($2::text, ',')) WITH ORDINALITY wanted (key, n),
+		// The subquery hides the number of IDs, so that a prepared statement keeps its plan.
+		heads: define(`SELECT n, version, data FROM unnest((SELECT string_to_array($2::text, ','))) WITH ORDINALITY wanted (key, n),
 			LATERAL (SELECT version, data FROM tenure_heads WHERE id = key LIMIT 1) found WHERE {guard}`),
 		create: define(`INSERT INTO tenure_heads SELECT $2::text, 1, $5::bytea WHERE {guard} AND ` + syncCommit + ` ON CONFLICT DO NOTHING`),
 		swap: define(`UPDATE tenure_heads SET version = version + 1, data = $5::bytea

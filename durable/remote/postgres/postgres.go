@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -27,7 +28,8 @@ const (
 //	schema          the schema of the tables (default: the connection's current schema)
 //	pool_max_conns  the limit of connections (default 16)
 //
-// It uses no named prepared statements, so it works behind a transaction pooler.
+// By default it uses no named prepared statements, so it works behind a transaction pooler.
+// Without a pooler, pgx's default_query_exec_mode=cache_statement saves the server CPU time.
 func Open(_ context.Context, url string) (durable.Backend, func() error, error) {
 	config, err := pgx.ParseConfig(url)
 	if err != nil { // pgx's message can quote parts of a malformed password
@@ -42,7 +44,9 @@ func Open(_ context.Context, url string) (durable.Backend, func() error, error) 
 	schema := config.RuntimeParams["schema"]
 	delete(config.RuntimeParams, "schema")
 	delete(config.RuntimeParams, "pool_max_conns")
-	config.DefaultQueryExecMode = pgx.QueryExecModeExec
+	if !strings.Contains(url, "default_query_exec_mode=") {
+		config.DefaultQueryExecMode = pgx.QueryExecModeExec
+	}
 
 	db := stdlib.OpenDB(*config)
 	db.SetMaxOpenConns(connections)
