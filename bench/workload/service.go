@@ -137,7 +137,8 @@ func (b *Bench) startNotes(ctx context.Context, name string, idle time.Duration)
 	case "s3":
 		spec.Store = "s3://durable/" + unique + "?endpoint=" + os.Getenv("DURABLE_S3")
 	default:
-		spec.Store = os.Getenv("DURABLE_POSTGRES") + "&search_path=" + unique
+		// No pooler is in between, so both the peer and Tenure use prepared statements.
+		spec.Store = os.Getenv("DURABLE_POSTGRES") + "&default_query_exec_mode=cache_statement&search_path=" + unique
 		s.database = spec.Store
 		err = execSQL(ctx, spec.Store, "CREATE SCHEMA "+unique+";"+replica.StatelessTable)
 	}
