@@ -111,7 +111,13 @@ func (b *Bench) alarmBurst(ctx context.Context, s notesService) error {
 	}
 	midnight := time.Now().Add(creating*3/2 + 2*b.Cycle + 3*time.Second)
 	b.logf("alarms: %d are due in %v", n, time.Until(midnight).Round(time.Second))
-	if err := inParallel(n, func(i int) error { return s.schedule(ctx, i, midnight) }); err != nil {
+	if err := inParallel(n, func(i int) error {
+		if err := s.schedule(ctx, i, midnight); err != nil {
+			b.logf("alarms: repeating a request: %v", err)
+			return s.schedule(ctx, i, midnight)
+		}
+		return nil
+	}); err != nil {
 		return err
 	}
 	b.logf("alarms: all are scheduled, with %v left", time.Until(midnight).Round(time.Second))

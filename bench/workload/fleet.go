@@ -198,6 +198,8 @@ func (s *tenancy) joinEtcd(ctx context.Context, replica string) (*instance, erro
 	if err != nil {
 		return nil, err
 	}
+	var drained atomic.Bool // its name may now be its successor's
+	drain := func(ctx context.Context) error { defer drained.Store(true); return f.Drain(ctx) }
 	handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		late := time.After(patience)
 		for {
@@ -206,7 +208,8 @@ func (s *tenancy) joinEtcd(ctx context.Context, replica string) (*instance, erro
 				_, _ = w.Write([]byte("ok"))
 				return
 			}
-			if owner != replica && r.Header.Get("Passed") == "" {
+			elsewhere := owner != replica || drained.Load()
+			if elsewhere && r.Header.Get("Passed") == "" {
 				passed := r.Clone(r.Context())
 				passed.Header.Set("Passed", "1")
 				recorder := httptest.NewRecorder()
@@ -222,13 +225,13 @@ func (s *tenancy) joinEtcd(ctx context.Context, replica string) (*instance, erro
 				http.Error(w, "nobody serves it", http.StatusServiceUnavailable)
 				return
 			}
-			if owner != replica && r.Header.Get("Passed") != "" {
+			if elsewhere && r.Header.Get("Passed") != "" {
 				http.Error(w, "elsewhere", http.StatusMisdirectedRequest)
 				return
 			}
 		}
 	})
-	return &instance{Handler: handler, drain: f.Drain, cut: f.Cut, close: f.End}, nil
+	return &instance{Handler: handler, drain: drain, cut: f.Cut, close: f.End}, nil
 }
 
 func (s *tenancy) replica(name string) *instance {
