@@ -201,7 +201,7 @@ func (b *Bench) serviceRates(ctx context.Context, names []string) error {
 						return err
 					}
 				}
-				rate, err := b.measureNotes(ctx, s, load{name: name, callers: serviceCallers, duration: b.Cycle / 2, request: func() error {
+				rate, err := b.measureNotes(ctx, s, load{name: name, callers: serviceCallers, duration: b.Cycle, request: func() error {
 					method, path := operations[name]()
 					return s.request(ctx, method, path)
 				}})
