@@ -90,7 +90,8 @@ func (m *image) replayOptions() durable.Options {
 func (m *image) reset() error {
 	err := m.dropStaged()
 	*m = image{file: m.file}
-	return cmp.Or(err, m.file.Truncate(0))
+	// Page 1 overwrites this byte. After a truncation to 0, ext4 would flush the file at its close.
+	return cmp.Or(err, m.file.Truncate(1))
 }
 
 // restore applies a snapshot, or those of its layers that the image lacks.
