@@ -9,6 +9,7 @@ import (
 	"math"
 	"os"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -399,6 +400,12 @@ func FuzzEntry(f *testing.F) {
 		}
 		if again, err := AppendVersion(nil, entry[0], commands); err != nil || !bytes.Equal(again, entry) {
 			t.Fatalf("%x\nis encoded anew, %v, as\n%x", entry, err, again)
+		}
+		if slices.ContainsFunc(commands, func(c Command) bool { return c.Kind == Cluster && c.Settings.Version > newestVersion }) {
+			if !errors.Is(applied, ErrUnknown) {
+				t.Fatalf("finalizing to an unknown version: %v", applied)
+			}
+			return
 		}
 		if applied != nil || len(results) != len(commands) {
 			t.Fatalf("%d commands with %d results: %v", len(commands), len(results), applied)
