@@ -257,7 +257,8 @@ func FuzzPeer(f *testing.F) {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, requests []byte) {
-		inCluster(t, 1, func(t *testing.T, c *cluster) {
+		inCluster(t, 2, func(t *testing.T, c *cluster) {
+			c.members["n2"].stop() // so n1 wins no term in which the input claims to lead
 			nc := c.peer("n2", "n1")
 			defer nc.Close()
 			go func() {
