@@ -8,14 +8,17 @@ import (
 const (
 	// interval is the time between two samples, and Go's time slice.
 	interval = 10 * time.Millisecond
-	// maxDelay is the scheduler delay above which the CPU counts as congested. A
-	// renewal or a heartbeat meets it several times.
+	// maxDelay is the tolerated scheduler delay. A renewal or a heartbeat meets it
+	// several times.
 	maxDelay = 50 * time.Millisecond
 	// A call is light if it needs less CPU time than lightCost. Most of that is spent
 	// in the server, outside its slot, so a limit would cost more than it prevents.
 	// Light calls may therefore cause a delay of up to maxLightDelay.
 	lightCost     = 500 * time.Microsecond
 	maxLightDelay = 100 * time.Millisecond
+	// maxCredit, per CPU, outlasts a wave of requests that the server parses before
+	// any of them finishes.
+	maxCredit = 200 * time.Millisecond
 	// unknownCost is the CPU time assumed for a call that has not finished.
 	unknownCost = 5 * time.Millisecond
 	// maxGrowth is the most slots that one finished call adds.
@@ -28,6 +31,7 @@ type controller struct {
 	finished   int           // calls since the last sample
 	sampled    time.Time     // when that was
 	cpu        time.Duration // that the process had used then
+	credit     time.Duration // by which recent calls stayed below lightCost; 0 if they are not light
 	lightUntil time.Time     // until then, calls start without yielding
 }
 
@@ -41,11 +45,17 @@ type sample struct {
 	cpu      time.Duration
 }
 
-// light is false where the CPU time is unknown.
-func (s sample) light() bool { return s.cpu > 0 && s.cpu < time.Duration(s.finished)*lightCost }
+// credit is positive if the sample's calls were light. It is 0 where CPU time is unknown.
+func (s sample) credit() time.Duration {
+	if s.cpu == 0 {
+		return 0
+	}
+	return time.Duration(s.finished)*lightCost - s.cpu
+}
 
-func (s sample) tolerated() time.Duration {
-	if s.light() {
+// tolerated returns the delay above which the CPU counts as congested.
+func (c *controller) tolerated() time.Duration {
+	if c.credit > 0 {
 		return maxLightDelay
 	}
 	return maxDelay
@@ -71,12 +81,13 @@ func (l *Limiter) tick() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	s := sample{delay: now.Sub(yielded), running: running, ahead: c.finished - before, finished: c.finished, elapsed: now.Sub(c.sampled), cpu: cpu - c.cpu}
-	congested := s.delay > s.tolerated()
+	c.credit = min(max(c.credit+s.credit(), 0), maxCredit*time.Duration(l.cpus))
+	congested := s.delay > c.tolerated()
 	if !congested && l.waiting > 0 {
 		l.releaseStreams(now)
 		s.finished = c.finished
 	}
-	if !congested && s.light() {
+	if !congested && c.credit > 0 {
 		c.lightUntil = now.Add(maxLightDelay)
 	}
 	c.finished, c.sampled, c.cpu = 0, now, cpu
@@ -99,11 +110,15 @@ func (l *Limiter) releaseStreams(now time.Time) {
 
 // adapt returns the next limit.
 func (l *Limiter) adapt(s sample) int {
-	running := l.running.Len()
+	running, tolerated := l.running.Len(), l.control.tolerated()
 	switch demand := running + l.waiting; {
-	case s.delay > s.tolerated():
+	case s.delay > tolerated:
+		limit := l.limit
+		if l.control.credit == 0 { // light calls come in waves, between which few run
+			limit = min(limit, max(running, s.running))
+		}
 		runnable := max(s.ahead, l.cpus*int(s.delay/interval))
-		return min(l.limit, max(running, s.running)) - int(float64(runnable)*(1-float64(s.tolerated())/float64(s.delay)))
+		return limit - int(float64(runnable)*(1-float64(tolerated)/float64(s.delay)))
 	case demand > l.limit:
 		return min(l.limit+l.growth(s), demand)
 	case demand < l.limit:
@@ -123,7 +138,7 @@ func (l *Limiter) growth(s sample) int {
 	if s.finished > 0 {
 		cost := max(s.cpu/time.Duration(s.finished), time.Microsecond)
 		room := int(idle / cost)
-		if s.light() {
+		if s.credit() > 0 {
 			room = max(room, int(maxLightDelay*cpus/cost)-l.limit)
 		}
 		growth = max(growth, min(room, maxGrowth*s.finished))

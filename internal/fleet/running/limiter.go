@@ -84,7 +84,9 @@ func New(limit int, long time.Duration) *Limiter {
 // TryAcquire returns a slot if one is free, and otherwise nil.
 func (l *Limiter) TryAcquire(name string) *Slot {
 	l.mu.Lock()
-	if t := l.tenants[name]; !l.hasRoom() || t != nil && l.atShare(t) {
+	// A light call that already has the CPU need not wait for the calls that are starting.
+	room := l.hasRoom() || l.running.Len() < l.limit && time.Now().Before(l.control.lightUntil)
+	if t := l.tenants[name]; !room || t != nil && l.atShare(t) {
 		l.mu.Unlock()
 		return nil
 	}

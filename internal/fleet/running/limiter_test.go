@@ -212,12 +212,22 @@ func TestAdapt(t *testing.T) {
 		"a burst has ended":        {0, sample{delay: 100 * ms, running: 100, ahead: 100, elapsed: 110 * ms, cpu: 110 * ms, finished: 100}, 50},
 		"congested, none ends":     {1000, sample{delay: 500 * ms, elapsed: 510 * ms, cpu: 510 * ms}, 55},
 	} {
-		l := &Limiter{cpus: 1, limit: 100, waiting: c.waiting}
+		l := &Limiter{cpus: 1, limit: 100, waiting: c.waiting, control: controller{credit: max(c.sample.credit(), 0)}}
 		for range 100 {
 			l.running.PushBack(nil)
 		}
 		if got := l.adapt(c.sample); got != c.want {
 			t.Errorf("%s: the limit goes from 100 to %d, want %d", name, got, c.want)
+		}
+	}
+}
+
+func TestWaveOfLightCallsKeepsTheLimit(t *testing.T) {
+	parsing := sample{delay: 2 * maxLightDelay, elapsed: 2 * maxLightDelay, cpu: maxLightDelay, running: 20}
+	for credit, want := range map[time.Duration]int{maxCredit / 2: 1990, 0: 5} {
+		l := &Limiter{cpus: 1, limit: 2000, waiting: 1000, control: controller{credit: credit}}
+		if got := l.adapt(parsing); got != want {
+			t.Errorf("with a credit of %v, the limit goes from 2000 to %d, want %d", credit, got, want)
 		}
 	}
 }
