@@ -11,14 +11,14 @@ const (
 	// maxDelay is the tolerated scheduler delay. A renewal or a heartbeat meets it
 	// several times.
 	maxDelay = 50 * time.Millisecond
-	// A call is light if it needs less CPU time than lightCost. Most of that is spent
-	// in the server, outside its slot, so a limit would cost more than it prevents.
+	// Calls are light if they need less CPU time than lightCost. Most of that is spent
+	// in the server, outside their slots, so a limit would cost more than it prevents.
 	// Light calls may therefore cause a delay of up to maxLightDelay.
 	lightCost     = 500 * time.Microsecond
 	maxLightDelay = 100 * time.Millisecond
-	// maxCredit, per CPU, outlasts a wave of requests that the server parses before
-	// any of them finishes.
-	maxCredit = 200 * time.Millisecond
+	// costWindow is the time per CPU over which the cost is averaged. A single sample
+	// may hold only the parsing of a wave of requests, or only its cheap calls.
+	costWindow = 100 * time.Millisecond
 	// unknownCost is the CPU time assumed for a call that has not finished.
 	unknownCost = 5 * time.Millisecond
 	// maxGrowth is the most slots that one finished call adds.
@@ -29,9 +29,12 @@ const (
 type controller struct {
 	active     bool
 	finished   int           // calls since the last sample
+	typical    int           // of those, the calls that ran at least as long as the running ones have
 	sampled    time.Time     // when that was
 	cpu        time.Duration // that the process had used then
-	credit     time.Duration // by which recent calls stayed below lightCost; 0 if they are not light
+	waiting    int           // calls then
+	work       float64       // recent CPU time, in nanoseconds
+	calls      float64       // that finished during that work
 	lightUntil time.Time     // until then, calls start without yielding
 }
 
@@ -41,21 +44,29 @@ type sample struct {
 	running  int           // calls at the start of that delay
 	ahead    int           // calls that finished during it
 	finished int
+	typical  int
+	queued   int // increase in waiting calls
 	elapsed  time.Duration
 	cpu      time.Duration
 }
 
-// credit is positive if the sample's calls were light. It is 0 where CPU time is unknown.
-func (s sample) credit() time.Duration {
-	if s.cpu == 0 {
-		return 0
-	}
-	return time.Duration(s.finished)*lightCost - s.cpu
+// record adds a sample to the average cost. Time that may have been spent on parsing
+// the queued requests does not make calls look expensive.
+func (c *controller) record(s sample, cpus int) {
+	cpu := min(s.cpu, max(s.cpu-time.Duration(s.queued)*lightCost, time.Duration(s.finished)*lightCost))
+	window := float64(costWindow) * float64(cpus)
+	keep := window / (window + float64(s.cpu))
+	c.work, c.calls = c.work*keep+float64(cpu), c.calls*keep+float64(s.finished)
+}
+
+// light reports whether recent calls were light. It is false where CPU time is unknown.
+func (c *controller) light() bool {
+	return c.work > 0 && c.work < c.calls*float64(lightCost-time.Microsecond)
 }
 
 // tolerated returns the delay above which the CPU counts as congested.
 func (c *controller) tolerated() time.Duration {
-	if c.credit > 0 {
+	if c.light() {
 		return maxLightDelay
 	}
 	return maxDelay
@@ -64,7 +75,7 @@ func (c *controller) tolerated() time.Duration {
 // startControl starts sampling if calls wait. It requires the lock.
 func (l *Limiter) startControl() {
 	if !l.control.active && l.waiting > 0 {
-		l.control = controller{active: true, sampled: time.Now(), cpu: l.cpuTime()}
+		l.control = controller{active: true, sampled: time.Now(), cpu: l.cpuTime(), waiting: l.waiting}
 		time.AfterFunc(interval, l.tick)
 	}
 }
@@ -80,21 +91,19 @@ func (l *Limiter) tick() {
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	s := sample{delay: now.Sub(yielded), running: running, ahead: c.finished - before, finished: c.finished, elapsed: now.Sub(c.sampled), cpu: cpu - c.cpu}
-	c.credit = min(max(c.credit+s.credit(), 0), maxCredit*time.Duration(l.cpus))
-	congested := s.delay > c.tolerated()
-	if !congested && l.waiting > 0 {
+	s := sample{delay: now.Sub(yielded), running: running, ahead: c.finished - before, elapsed: now.Sub(c.sampled), cpu: cpu - c.cpu}
+	if s.delay <= c.tolerated() && l.waiting > 0 {
 		l.releaseStreams(now)
-		s.finished = c.finished
 	}
-	if !congested && c.credit > 0 {
+	s.finished, s.typical, s.queued = c.finished, c.typical, l.waiting-c.waiting
+	if c.record(s, l.cpus); c.light() && s.delay <= maxLightDelay {
 		c.lightUntil = now.Add(maxLightDelay)
 	}
-	c.finished, c.sampled, c.cpu = 0, now, cpu
 	if l.auto {
-		l.limit = max(l.adapt(s), perCPU*l.cpus)
+		l.limit = l.adapt(s)
 	}
 	l.dispatch()
+	c.finished, c.typical, c.sampled, c.cpu, c.waiting = 0, 0, now, cpu, l.waiting
 	if c.active = l.waiting > 0 || s.finished > 0 || l.auto && l.limit > perCPU*l.cpus; c.active {
 		time.AfterFunc(interval, l.tick)
 	}
@@ -114,15 +123,15 @@ func (l *Limiter) adapt(s sample) int {
 	switch demand := running + l.waiting; {
 	case s.delay > tolerated:
 		limit := l.limit
-		if l.control.credit == 0 { // light calls come in waves, between which few run
+		if !l.control.light() { // light calls come in waves, between which few run
 			limit = min(limit, max(running, s.running))
 		}
 		runnable := max(s.ahead, l.cpus*int(s.delay/interval))
-		return limit - int(float64(runnable)*(1-float64(tolerated)/float64(s.delay)))
+		return max(limit-int(float64(runnable)*(1-float64(tolerated)/float64(s.delay))), perCPU/2*l.cpus)
 	case demand > l.limit:
 		return min(l.limit+l.growth(s), demand)
-	case demand < l.limit:
-		return l.limit - 1 - (l.limit-running)/32 // the next burst may be of another kind
+	case demand < l.limit: // the next burst may be of another kind
+		return max(l.limit-1-(l.limit-running)/32, perCPU*l.cpus)
 	}
 	return l.limit
 }
@@ -130,18 +139,16 @@ func (l *Limiter) adapt(s sample) int {
 // growth returns how many more calls the CPUs can bear.
 //
 // A short delay does not show that: a call may wait for its store before it computes.
-// Only finished calls show what calls cost, so fast growth is in proportion to them.
+// Only finished calls show what calls cost, and short ones say nothing about those that
+// occupy the slots. Fast growth is therefore in proportion to the typical calls.
 func (l *Limiter) growth(s sample) int {
-	cpus := time.Duration(l.cpus)
+	c, cpus := &l.control, time.Duration(l.cpus)
 	idle := max(min(s.elapsed, 2*interval)*cpus-s.cpu, 0)
-	growth := max(int(idle/unknownCost), 1)
-	if s.finished > 0 {
-		cost := max(s.cpu/time.Duration(s.finished), time.Microsecond)
-		room := int(idle / cost)
-		if s.credit() > 0 {
-			room = max(room, int(maxLightDelay*cpus/cost)-l.limit)
-		}
-		growth = max(growth, min(room, maxGrowth*s.finished))
+	growth := max(int(idle.Round(unknownCost)/unknownCost), 1)
+	if c.light() {
+		cost := max(time.Duration(c.work/c.calls), time.Microsecond)
+		room := max(int(idle/cost), int(maxLightDelay*cpus/cost)-l.limit)
+		growth = max(growth, min(room, maxGrowth*s.typical))
 	}
 	return growth
 }

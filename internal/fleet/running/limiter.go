@@ -18,7 +18,7 @@ import (
 const Auto = -1
 
 const (
-	// perCPU is the number of calls per CPU that may be starting, and the least
+	// perCPU is the number of calls per CPU that may be starting, and the first
 	// limit with Auto. At one time slice each, they delay a goroutine by 80 ms.
 	perCPU = 8
 	// maxWaiting limits the queue. A tenant's first waiter may exceed it, up to twice as many.
@@ -43,6 +43,7 @@ type Limiter struct {
 	mu       sync.Mutex
 	limit    int
 	running  list.List // of *Slot, oldest first
+	starts   int64     // sum of the running calls' start times, in nanoseconds; it may wrap around
 	starting int       // running calls that have not had the CPU yet
 	waiting  int
 	tenants  map[string]*tenant // that run or wait
@@ -221,6 +222,7 @@ func (l *Limiter) dispatch() {
 func (l *Limiter) grant(s *Slot) {
 	s.began, s.element = time.Now(), l.running.PushBack(s)
 	s.light = s.began.Before(l.control.lightUntil)
+	l.starts += s.began.UnixNano()
 	s.tenant.running++
 	l.starting++
 	l.review(s.tenant)
@@ -230,6 +232,10 @@ func (l *Limiter) release(s *Slot) {
 	if s.element == nil {
 		return
 	}
+	if l.starts-s.began.UnixNano()*int64(l.running.Len()) >= 0 { // it began no later than the mean
+		l.control.typical++
+	}
+	l.starts -= s.began.UnixNano()
 	l.running.Remove(s.element)
 	s.element = nil
 	s.tenant.running--

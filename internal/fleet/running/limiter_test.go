@@ -204,7 +204,7 @@ func TestAdapt(t *testing.T) {
 		"few wait":                 {5, sample{elapsed: 10 * ms, cpu: 2 * ms, finished: 100}, 105},
 		"one cheap call":           {1000, sample{elapsed: 10 * ms, cpu: ms / 50, finished: 1}, 108},
 		"calls compute later":      {1000, sample{elapsed: 10 * ms}, 102},
-		"calls turn expensive":     {1000, sample{elapsed: 10 * ms, cpu: 4 * ms, finished: 2}, 103},
+		"calls turn expensive":     {1000, sample{elapsed: 10 * ms, cpu: 4 * ms, finished: 2}, 101},
 		"light calls saturate":     {1000, sample{delay: 70 * ms, elapsed: 80 * ms, cpu: 80 * ms, finished: 800}, 1000},
 		"light calls congest":      {1000, sample{delay: 200 * ms, ahead: 100, elapsed: 210 * ms, cpu: 210 * ms, finished: 500}, 50},
 		"expensive calls saturate": {1000, sample{delay: 30 * ms, elapsed: 40 * ms, cpu: 40 * ms, finished: 8}, 101},
@@ -212,7 +212,9 @@ func TestAdapt(t *testing.T) {
 		"a burst has ended":        {0, sample{delay: 100 * ms, running: 100, ahead: 100, elapsed: 110 * ms, cpu: 110 * ms, finished: 100}, 50},
 		"congested, none ends":     {1000, sample{delay: 500 * ms, elapsed: 510 * ms, cpu: 510 * ms}, 55},
 	} {
-		l := &Limiter{cpus: 1, limit: 100, waiting: c.waiting, control: controller{credit: max(c.sample.credit(), 0)}}
+		l := &Limiter{cpus: 1, limit: 100, waiting: c.waiting}
+		c.sample.typical = c.sample.finished
+		l.control.record(c.sample, 1)
 		for range 100 {
 			l.running.PushBack(nil)
 		}
@@ -222,12 +224,27 @@ func TestAdapt(t *testing.T) {
 	}
 }
 
-func TestWaveOfLightCallsKeepsTheLimit(t *testing.T) {
-	parsing := sample{delay: 2 * maxLightDelay, elapsed: 2 * maxLightDelay, cpu: maxLightDelay, running: 20}
-	for credit, want := range map[time.Duration]int{maxCredit / 2: 1990, 0: 5} {
-		l := &Limiter{cpus: 1, limit: 2000, waiting: 1000, control: controller{credit: credit}}
-		if got := l.adapt(parsing); got != want {
-			t.Errorf("with a credit of %v, the limit goes from 2000 to %d, want %d", credit, got, want)
+// One sample of a wave must not outweigh the calls before it.
+func TestAdaptToWaves(t *testing.T) {
+	const ms = time.Millisecond
+	light, mixed := sample{cpu: 10 * ms, finished: 200}, sample{cpu: 10 * ms, finished: 4}
+	parsing, cheapCalls := sample{delay: 200 * ms, elapsed: 200 * ms, cpu: 100 * ms, running: 20}, sample{elapsed: 10 * ms, cpu: 5 * ms, finished: 40, typical: 40}
+	for name, c := range map[string]struct {
+		before, wave sample
+		want         int
+	}{
+		"parsing between light calls": {light, parsing, 490},
+		"parsing between mixed calls": {mixed, parsing, 5},
+		"cheap calls in light ones":   {light, cheapCalls, 820},
+		"cheap calls in mixed ones":   {mixed, cheapCalls, 501},
+	} {
+		l := &Limiter{cpus: 1, limit: 500, waiting: 5000}
+		for range 100 {
+			l.control.record(c.before, 1)
+		}
+		l.control.record(c.wave, 1)
+		if got := l.adapt(c.wave); got != c.want {
+			t.Errorf("%s: the limit goes from 500 to %d, want %d", name, got, c.want)
 		}
 	}
 }
@@ -238,6 +255,35 @@ func newCounted() (l *Limiter, charge func(time.Duration)) {
 	l = New(Auto, time.Second)
 	l.cpuTime = func() time.Duration { return time.Duration(used.Load()) }
 	return l, func(d time.Duration) { used.Add(int64(d)) }
+}
+
+// Calls that have not finished may be about to compute.
+func TestShortCallsDoNotAdmitLongOnes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const wait = 100 * time.Millisecond
+		l, charge := newCounted()
+		var admitted atomic.Int32
+		var calls sync.WaitGroup
+		for i := range 2000 {
+			calls.Go(func() {
+				_ = call(t.Context(), l, "a", func() { // some time out
+					if charge(lightCost / 10); i%2 == 0 {
+						admitted.Add(1)
+						time.Sleep(wait)
+					} else {
+						time.Sleep(time.Microsecond)
+					}
+				})
+			})
+			synctest.Wait()
+		}
+		time.Sleep(wait - interval/2)
+		if n, most := int(admitted.Load()), 2*l.cpus*(perCPU+int(wait/unknownCost)); n > most {
+			t.Errorf("%d long calls were admitted before one finished, want at most %d", n, most)
+		}
+		calls.Wait()
+		wantEmpty(t, l)
+	})
 }
 
 func TestOnlyLightCallsSkipTheYield(t *testing.T) {

@@ -186,12 +186,13 @@ func TestLoadCausesNoElectionOrFence(t *testing.T) {
 		maxRunning int
 		loads      map[string]int
 	}{
-		"fixed":              {32, map[string]int{"0/5ms": 1500}},
-		"compute":            {fleet.AutoRunning, map[string]int{"0/5ms": 1500}},
-		"compute for long":   {fleet.AutoRunning, map[string]int{"0/200ms": 600}},
-		"compute briefly":    {fleet.AutoRunning, map[string]int{"0/300us": 1500}},
-		"read, then compute": {fleet.AutoRunning, map[string]int{"100ms/5ms": 1500}},
-		"mixed":              {fleet.AutoRunning, map[string]int{"500ms/0": 1000, "30ms/5ms": 600}},
+		"fixed":               {32, map[string]int{"0/5ms": 1500}},
+		"compute":             {fleet.AutoRunning, map[string]int{"0/5ms": 1500}},
+		"compute for long":    {fleet.AutoRunning, map[string]int{"0/200ms": 600}},
+		"compute briefly":     {fleet.AutoRunning, map[string]int{"0/300us": 1500}},
+		"read, then compute":  {fleet.AutoRunning, map[string]int{"100ms/5ms": 1500}},
+		"cheap and expensive": {fleet.AutoRunning, map[string]int{"0/0": 600, "100ms/5ms": 900}},
+		"mixed":               {fleet.AutoRunning, map[string]int{"500ms/0": 1000, "30ms/5ms": 600}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if disrupts(t, c.maxRunning, c.loads) {
