@@ -17,6 +17,7 @@ import (
 	"sync"
 
 	"example.com/tenure/durable"
+	"example.com/tenure/internal/osfile"
 )
 
 const (
@@ -93,7 +94,7 @@ func openCache(dir string, maxBytes int64) (*cache, error) {
 }
 
 func (e *entry) load() bool {
-	text, err := os.ReadFile(filepath.Join(e.dir, markerName))
+	text, err := osfile.ReadFile(filepath.Join(e.dir, markerName), 1<<20)
 	if err != nil || json.Unmarshal(text, &e.marker) != nil || e.Version != markerVersion || !validPageSize(e.PageSize) {
 		return false
 	}
