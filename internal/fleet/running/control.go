@@ -61,7 +61,7 @@ func (c *controller) record(s sample, cpus int) {
 
 // light reports whether recent calls were light. It is false where CPU time is unknown.
 func (c *controller) light() bool {
-	return c.work > 0 && c.work < c.calls*float64(lightCost-time.Microsecond)
+	return c.work > 0 && c.work < c.calls*float64(lightCost-time.Microsecond) // a burst is recorded at exactly lightCost
 }
 
 // tolerated returns the delay above which the CPU counts as congested.
