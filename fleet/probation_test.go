@@ -139,3 +139,30 @@ func TestFrequentKillsDelayNothingWithAShortTTL(t *testing.T) {
 		}
 	})
 }
+
+// A tenant that sleeps before its probation ends is still cleared, so unrelated crashes
+// do not add up to a quarantine.
+func TestShortWakesClearATenant(t *testing.T) {
+	inWorld(t, 3, 1, func(w *world) {
+		w.hangs = true
+		onDemand(fleet.Demand{Idle: time.Second})(w)
+	}, func(w *world, _ []*replica) {
+		w.must(fleet.Cordon(w.Context(), w.store, "books", "entry"))
+		entry := w.join("entry")
+		wake := func() (owner string) {
+			w.must(entry.use(w.names[0], func(_ context.Context, b *book) error { owner = b.at.name; return nil }))
+			return owner
+		}
+		for i := range 8 {
+			w.crash(wake(), time.Second)
+			time.Sleep(20 * time.Second)
+			if q := w.quarantinedNames(); len(q) > 0 {
+				t.Fatalf("quarantined after %d crashes: %v", i+1, q)
+			}
+			wake()
+			if time.Sleep(20 * time.Second); w.records("probation/") != 0 {
+				t.Errorf("%d probation keys remain after crash %d", w.records("probation/"), i+1)
+			}
+		}
+	})
+}

@@ -2,7 +2,6 @@ package crash
 
 import (
 	"context"
-	"errors"
 	"math/rand/v2"
 	"time"
 
@@ -28,8 +27,8 @@ func (w *Watch) probationTime() time.Duration {
 }
 
 // BeginOpen is like Begin, but in a crash loop the evidence also covers
-// the probation after Open.
-func (w *Watch) BeginOpen(name string, lease *holder.Lease, pause Pause) (done func(ran bool), err error) {
+// the probation after an Open that succeeds.
+func (w *Watch) BeginOpen(name string, lease *holder.Lease, pause Pause) (done func(ran, opened bool), err error) {
 	w.Mu.Lock()
 	trials, loop, err := w.Table.Suspicion(name), w.Table.CrashLoop(), w.QuarantineError(name)
 	failed, alone := w.Table.FailedProbations(name)
@@ -42,25 +41,26 @@ func (w *Watch) BeginOpen(name string, lease *holder.Lease, pause Pause) (done f
 		pause(func() { endTurn = w.awaitTurn(state.QuarantineAfter) })
 		remove := w.writeTrial(name, max(trials.Crashes+1, state.QuarantineAfter))
 		trials.Keys = append(trials.Keys, failed.Keys...)
-		return func(ran bool) {
+		return func(ran, opened bool) {
 			w.Work.Go(func() {
 				defer endTurn()
-				w.endProbation(lease, ran, remove, trials)
+				w.endProbation(lease, ran, opened, remove, trials)
 			})
 		}, nil
 	case !loop && failed.Crashes == 0:
-		return w.Begin(name, pause)
+		endTrial, err := w.Begin(name, pause)
+		return func(ran, _ bool) { endTrial(ran) }, err
 	case !alone && failed.Crashes >= splitAfter:
 		pause(func() { task.Sleep(w.Leaving, time.Until(w.groupStart())) })
 	}
-	opened, err := w.Begin(name, pause)
+	endTrial, err := w.Begin(name, pause)
 	if err != nil {
 		return nil, err
 	}
 	remove := w.writeNote(w.names.Probation(w.Me, name, failed.Crashes+1, time.Now()))
-	return func(ran bool) {
-		opened(ran)
-		w.Work.Go(func() { w.endProbation(lease, ran, remove, failed) })
+	return func(ran, opened bool) {
+		endTrial(ran)
+		w.Work.Go(func() { w.endProbation(lease, ran, opened, remove, failed) })
 	}, nil
 }
 
@@ -77,21 +77,25 @@ func (w *Watch) groupStart() time.Time {
 	return w.round.Add(time.Duration(rand.IntN(splitGroups)) * apart)
 }
 
-// endProbation waits for the end of a probation and removes its key. If the tenant
-// was open throughout, it also clears the earlier evidence.
-func (w *Watch) endProbation(lease *holder.Lease, ran bool, remove func(context.Context) error, earlier state.Suspicion) {
-	var cleared state.Suspicion
+// endProbation removes a probation's key when its time is up or the lease has ended.
+// If the tenant opened and this replica outlives that time, the earlier evidence is
+// cleared too. Otherwise a tenant that sleeps sooner could never be cleared.
+func (w *Watch) endProbation(lease *holder.Lease, ran, opened bool, remove func(context.Context) error, earlier state.Suspicion) {
+	if opened && len(earlier.Keys) > 0 {
+		w.Work.Go(func() {
+			if task.Sleep(w.Work.Life, w.probationTime()); w.Work.Life.Err() == nil {
+				w.Work.Insist(func(ctx context.Context) error { return earlier.Clear(ctx, w.Store, string(w.names)) })
+			}
+		})
+	}
 	if ran {
 		select {
 		case <-time.After(w.probationTime()):
-			cleared = earlier
 		case <-lease.Done():
 		case <-w.Work.Life.Done():
 		}
 	}
-	w.Work.Insist(func(ctx context.Context) error {
-		return errors.Join(remove(ctx), cleared.Clear(ctx, w.Store, string(w.names)))
-	})
+	w.Work.Insist(remove)
 }
 
 // noteOpened writes an opened key, and removes it after the probation time.

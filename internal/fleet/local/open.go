@@ -86,7 +86,7 @@ func (s *Tenants[T]) openNow(r *record[T], lease *holder.Lease, t, admitted *tur
 	})
 	if err != nil || !wanted() {
 		if free(); err == nil {
-			done(false)
+			done(false, false)
 		}
 		return errors.Join(err, s.release(r, lease))
 	}
@@ -101,7 +101,7 @@ func (s *Tenants[T]) openNow(r *record[T], lease *holder.Lease, t, admitted *tur
 		return err
 	})
 	returned := call.Wait(ctx, s.Work.Patience)
-	done(true)
+	done(true, returned && call.Err == nil)
 	unlink() // the tenant may use the context for as long as it has the lease
 	late := !timeout.Stop()
 	p.took = time.Since(began)
