@@ -9,7 +9,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"example.com/tenure/internal/fleet/crash"
+	"example.com/tenure/internal/tenanterr"
 )
 
 // ErrorText logs the error of a call of [Fleet.Route], and returns a text for the service's
@@ -22,8 +22,8 @@ func (f *Fleet[T]) ErrorText(tenant, method string, outcome Outcome, err error) 
 		return fmt.Sprintf("%.64q: %v", tenant, ErrNoTenant) // clients choose these names, so they are not logged
 	case outcome == NotExecuted && errors.Is(err, ErrFull):
 		text, level = "unavailable (not applied): "+ErrFull.Error(), hclog.Warn
-	case outcome == NotExecuted && errors.Is(err, crash.ErrQuarantined):
-		text, level = "unavailable (not applied): "+crash.ErrQuarantined.Error(), hclog.Warn
+	case outcome == NotExecuted && errors.Is(err, tenanterr.ErrQuarantined):
+		text, level = "unavailable (not applied): "+tenanterr.ErrQuarantined.Error(), hclog.Warn
 	case outcome == NotExecuted:
 		text, level = "unavailable (not applied): the tenant cannot be served now", hclog.Warn
 	case outcome == Unknown:

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"io"
 	"net/http"
 	"os/exec"
 	"strings"
@@ -38,7 +39,8 @@ func (s *itemService) call(ctx context.Context, method, url string) (found jepse
 	}
 	defer res.Body.Close()
 	if res.StatusCode != http.StatusOK {
-		return found, fmt.Errorf("%s %s: %s", method, url, res.Status)
+		body, _ := io.ReadAll(res.Body) // it says whether the tenant is quarantined
+		return found, fmt.Errorf("%s %s: %s: %s", method, url, res.Status, body)
 	}
 	err = json.NewDecoder(res.Body).Decode(&found)
 	return found, err

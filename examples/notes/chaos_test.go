@@ -79,7 +79,10 @@ type notesFleet struct{ jepsenlite.Processes }
 
 func (*notesFleet) Write(ctx context.Context, r jepsenlite.Replica, key string, value uint64) (jepsenlite.Ack, error) {
 	got, err := request(ctx, "PUT", fmt.Sprintf("http://%s/notes/%s/%d", r.Listen[1], key, value), "text")
-	return jepsenlite.Ack{Epoch: got.epoch}, err
+	if err != nil {
+		return jepsenlite.Ack{}, fmt.Errorf("%w: %s", err, got.body) // the body reveals a quarantine
+	}
+	return jepsenlite.Ack{Epoch: got.epoch}, nil
 }
 
 func (*notesFleet) Read(ctx context.Context, r jepsenlite.Replica, key string) (found jepsenlite.Values, err error) {

@@ -1,5 +1,5 @@
-// Package tenanterr holds the errors that package durable returns and package
-// fleet acts on, so that neither has to import the other.
+// Package tenanterr holds the errors that fleet shares with durable and jepsen-lite,
+// so that none has to import another for them.
 package tenanterr
 
 import "errors"
@@ -9,4 +9,7 @@ var (
 	ErrBroken = errors.New("the tenant must be reopened")
 	// ErrNoTenant is fleet.ErrNoTenant. durable.ErrNotFound matches it.
 	ErrNoTenant = errors.New("the fleet has no such tenant")
+	// ErrQuarantined is why a quarantined tenant is refused. jepsen-lite recognizes
+	// its text in the responses of a service.
+	ErrQuarantined = errors.New("the tenant has crashed replicas and is quarantined")
 )

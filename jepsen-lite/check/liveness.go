@@ -5,8 +5,10 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
+	"example.com/tenure/internal/tenanterr"
 	"example.com/tenure/jepsen-lite/history"
 )
 
@@ -14,7 +16,7 @@ import (
 // of the run has an owner again who knows it, by an acquire or a renewal that
 // is answered. It only looks at the liveness phase; how long a key had no
 // owner under faults is for the report. A run that ended before the bound is
-// unknown.
+// unknown. For a quarantined tenant, the bound counts from the end of the quarantine.
 var Available = Checker{
 	Name:  "available",
 	Sees:  "a key that cannot be acquired after all faults are healed",
@@ -35,8 +37,11 @@ func checkAvailable(h *history.History, f *Finding) {
 	for _, key := range keysOf(ops) {
 		f.Looked++
 		answer := firstGrant(ops[key], healed)
+		refused := lastQuarantined(ops[key], answer)
 		switch {
-		case answer != nil && answer.Return <= healed+bound:
+		case answer != nil && answer.Return <= max(healed, refused)+bound:
+		case answer == nil && refused > healed && h.Last() < refused+bound:
+			f.unknown("%s was still quarantined at %s, which injected kills can cause", key, at(refused))
 		case answer == nil && h.Last() < healed+bound:
 			f.unknown("the run ended at %s, before the deadline for %s at %s", at(h.Last()), key, at(healed+bound))
 		default:
@@ -67,6 +72,17 @@ func firstGrant(ops []*history.Op, after time.Duration) *history.Op {
 		}
 	}
 	return first
+}
+
+// lastQuarantined returns when a key was last refused as quarantined before a grant,
+// which may be nil. It returns 0 if it never was.
+func lastQuarantined(ops []*history.Op, grant *history.Op) (last time.Duration) {
+	for _, op := range ops {
+		if e := op.Complete; e != nil && strings.Contains(e.Msg, tenanterr.ErrQuarantined.Error()) && (grant == nil || e.T < grant.Return) {
+			last = max(last, e.T)
+		}
+	}
+	return last
 }
 
 func (f *Finding) late(key string, healed, bound time.Duration, answer *history.Op) {

@@ -67,6 +67,10 @@ func TestLackIsUnknown(t *testing.T) {
 		{"torn", `"ttl":9`, grant + `{"t":3,"ki`, "cut off"},
 		{"nothing to judge", `"tells":["watch"]`, grant + `{"t":3,"kind":"end"}`, "truth"},
 		{"ended before the bound", `"available":1000000000`, grant + `{"t":3,"kind":"phase","f":"liveness"}` + "\n" + `{"t":4,"kind":"end"}`, "available"},
+		{"quarantined to the end", `"available":10`, `{"t":1,"kind":"phase","f":"liveness"}
+{"t":50,"kind":"invoke","f":"put","id":1,"client":"c","node":"r1","key":"k","value":1}
+{"t":51,"kind":"info","id":1,"err":"unavailable","msg":"503: the tenant has crashed replicas and is quarantined"}
+{"t":52,"kind":"end"}`, "k was still quarantined"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			h, err := history.Parse(strings.NewReader(`{"t":0,"kind":"run","terms":{"seed":1,"arena":"x","timed":true,` + c.terms + "}}\n" + c.events))

@@ -6,11 +6,14 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
 	"example.com/tenure"
+	"example.com/tenure/internal/fleet/state"
 	"example.com/tenure/internal/freeport"
+	"example.com/tenure/internal/tenanterr"
 	"example.com/tenure/jepsen-lite/history"
 	"example.com/tenure/jepsen-lite/nemesis"
 	"example.com/tenure/jepsen-lite/plan"
@@ -382,20 +385,27 @@ func (a *Arena) readOnce(ctx context.Context, r Replica, key string) error {
 	return err
 }
 
-// within does something for all keys. What does not succeed in time is for the
-// checkers to judge.
+// within repeats a request for each key until it succeeds, for at most d. The checkers
+// judge what fails. Injected kills can quarantine a healthy tenant, so d restarts with
+// each such refusal, for as long as a first quarantine can last.
 func (a *Arena) within(ctx context.Context, d time.Duration, verb string, do func(context.Context, Replica, string) error) {
-	ctx, cancel := context.WithTimeout(ctx, d)
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	start, timeout := time.Now(), time.AfterFunc(d, cancel)
+	defer timeout.Stop()
 	// One that hangs must leave time for others.
 	once := min(a.cfg.Timeout, d/time.Duration(2*len(a.replicas)))
 	for i, err := range a.eachKey(ctx, func(ctx context.Context, r Replica, key string) error {
 		ctx, cancel := context.WithTimeout(ctx, once)
 		defer cancel()
-		return do(ctx, r, key)
+		err := do(ctx, r, key)
+		if err != nil && strings.Contains(err.Error(), tenanterr.ErrQuarantined.Error()) && time.Since(start) < state.FirstQuarantine {
+			timeout.Reset(d)
+		}
+		return err
 	}) {
 		if err != nil {
-			a.rec.write(history.Event{Kind: history.Note, Key: a.cfg.Keys[i], Msg: fmt.Sprintf("given up after %v: %s %v", d, verb, err)})
+			a.rec.write(history.Event{Kind: history.Note, Key: a.cfg.Keys[i], Msg: fmt.Sprintf("given up after %v: %s %v", time.Since(start).Round(time.Second), verb, err)})
 		}
 	}
 }

@@ -34,6 +34,7 @@ func (p *Process) serveTenants() {
 			s.live()
 		}
 	})
+	p.work.Go(p.releaseQuarantines)
 }
 
 // calm reports whether nothing strikes any more.

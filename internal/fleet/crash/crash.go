@@ -13,6 +13,7 @@ import (
 	"example.com/tenure"
 	"example.com/tenure/internal/fleet/state"
 	"example.com/tenure/internal/fleet/task"
+	"example.com/tenure/internal/tenanterr"
 )
 
 // evidenceWait is how long an Open waits for its keys to be written. It then
@@ -53,11 +54,8 @@ func (w *Watch) QuarantineError(name string) error {
 		return nil
 	}
 	until := w.Table.Suspicion(name).Until.UTC().Format(time.RFC3339)
-	return &tenure.UnavailableError{Key: w.names.Tenant(name), Reason: "nothing was done", Err: fmt.Errorf("%w until %s", ErrQuarantined, until)}
+	return &tenure.UnavailableError{Key: w.names.Tenant(name), Reason: "nothing was done", Err: fmt.Errorf("%w until %s", tenanterr.ErrQuarantined, until)}
 }
-
-// ErrQuarantined is the cause of QuarantineError.
-var ErrQuarantined = errors.New("the tenant has crashed replicas and is quarantined")
 
 // A Pause calls wait, and meanwhile gives up what other tenants need.
 type Pause func(wait func())

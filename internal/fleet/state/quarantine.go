@@ -20,8 +20,8 @@ import (
 const (
 	// QuarantineAfter is the number of failed trials that quarantines a tenant.
 	QuarantineAfter = 2
-	// The first quarantine lasts firstQuarantine, and each further one four times as long.
-	firstQuarantine = 2 * time.Minute
+	// FirstQuarantine is how long the first quarantine lasts. Each further one is four times as long.
+	FirstQuarantine = 2 * time.Minute
 	maxQuarantine   = 6 * time.Hour
 )
 
@@ -103,7 +103,7 @@ func (t *Table) Suspicion(name string) (s Suspicion) {
 		s.Keys = append(s.Keys, trial.Tenure)
 		s.Released = s.Released || trial.owner == Operator
 		if s.Crashes = max(s.Crashes, trial.number); s.Crashes == trial.number && s.Crashes >= QuarantineAfter {
-			s.Until = trial.began.Add(min(firstQuarantine<<(2*min(s.Crashes-QuarantineAfter, 8)), maxQuarantine))
+			s.Until = trial.began.Add(min(FirstQuarantine<<(2*min(s.Crashes-QuarantineAfter, 8)), maxQuarantine))
 		}
 	}
 	return s

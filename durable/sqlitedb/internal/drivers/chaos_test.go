@@ -10,6 +10,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"io"
 	"log"
 	"net"
 	"net/http"
@@ -122,7 +123,8 @@ func request(ctx context.Context, method, url string) (got jepsenlite.Values, er
 	}
 	defer response.Body.Close()
 	if response.StatusCode != http.StatusOK {
-		return got, errors.New(response.Status)
+		text, _ := io.ReadAll(response.Body) // it reveals a quarantine
+		return got, fmt.Errorf("%s: %s", response.Status, text)
 	}
 	var body struct {
 		Epoch  uint64
