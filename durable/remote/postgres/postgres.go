@@ -44,9 +44,7 @@ func Open(_ context.Context, url string) (durable.Backend, func() error, error) 
 	schema := config.RuntimeParams["schema"]
 	delete(config.RuntimeParams, "schema")
 	delete(config.RuntimeParams, "pool_max_conns")
-	if !strings.Contains(url, "default_query_exec_mode=") {
-		config.DefaultQueryExecMode = pgx.QueryExecModeExec
-	}
+	config.DefaultQueryExecMode = execMode(url, config)
 
 	db := stdlib.OpenDB(*config)
 	db.SetMaxOpenConns(connections)
@@ -56,4 +54,12 @@ func Open(_ context.Context, url string) (durable.Backend, func() error, error) 
 		return durable.PostgresIn(db, schema), db.Close, nil
 	}
 	return durable.Postgres(db), db.Close, nil
+}
+
+// execMode replaces pgx's default, which a transaction pooler breaks, unless url sets a mode.
+func execMode(url string, parsed *pgx.ConnConfig) pgx.QueryExecMode {
+	if strings.Contains(url, "default_query_exec_mode=") {
+		return parsed.DefaultQueryExecMode
+	}
+	return pgx.QueryExecModeExec
 }
