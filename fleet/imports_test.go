@@ -14,7 +14,7 @@ func TestImportDirection(t *testing.T) {
 		"keys":      {},
 		"state":     {"", "/internal/fleet/keys", "/internal/fleet/load", "/internal/fleet/placement"},
 		"task":      {"", "/holder"},
-		"crash":     {"", "/holder", "/internal/fleet/state", "/internal/fleet/task"},
+		"crash":     {"", "/holder", "/internal/fleet/state", "/internal/fleet/task", "/internal/tenanterr"},
 		"planner":   {"", "/holder", "/internal/fleet/placement", "/internal/fleet/state", "/internal/fleet/task"},
 	} {
 		for _, path := range importsOf(t, "/internal/fleet/"+dir) {

@@ -166,3 +166,25 @@ func TestShortWakesClearATenant(t *testing.T) {
 		}
 	})
 }
+
+// A wake for an alarm closes the tenant at once, before it could crash the replica.
+func TestBackgroundWakesClearNoTenant(t *testing.T) {
+	inWorld(t, 3, 1, func(w *world) {
+		w.hangs = true
+		onDemand(fleet.Demand{Idle: time.Minute})(w)
+	}, func(w *world, _ []*replica) {
+		w.must(fleet.Cordon(w.Context(), w.store, "books", "entry"))
+		entry := w.join("entry")
+		for range 8 {
+			w.must(entry.use(w.names[0], noWork))
+			time.Sleep(3 * time.Second)
+			w.crash(w.ownerOf(w.names[0]).name, time.Second)
+			if time.Sleep(20 * time.Second); len(w.quarantinedNames()) > 0 {
+				return
+			}
+			w.must(entry.follow(func(at *replica) error { return at.Do(fleet.Background(w.Context()), w.names[0], noWork) }))
+			time.Sleep(20 * time.Second)
+		}
+		t.Error("no quarantine after 8 crashes")
+	})
+}

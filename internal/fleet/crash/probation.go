@@ -27,8 +27,9 @@ func (w *Watch) probationTime() time.Duration {
 }
 
 // BeginOpen is like Begin, but in a crash loop the evidence also covers
-// the probation after an Open that succeeds.
-func (w *Watch) BeginOpen(name string, lease *holder.Lease, pause Pause) (done func(ran, opened bool), err error) {
+// the probation after Open. Once the lease has ended, slept reports whether the tenant
+// served requests and then closed because it was idle.
+func (w *Watch) BeginOpen(name string, lease *holder.Lease, slept func() bool, pause Pause) (done func(ran bool), err error) {
 	w.Mu.Lock()
 	trials, loop, err := w.Table.Suspicion(name), w.Table.CrashLoop(), w.QuarantineError(name)
 	failed, alone := w.Table.FailedProbations(name)
@@ -41,26 +42,25 @@ func (w *Watch) BeginOpen(name string, lease *holder.Lease, pause Pause) (done f
 		pause(func() { endTurn = w.awaitTurn(state.QuarantineAfter) })
 		remove := w.writeTrial(name, max(trials.Crashes+1, state.QuarantineAfter))
 		trials.Keys = append(trials.Keys, failed.Keys...)
-		return func(ran, opened bool) {
+		return func(ran bool) {
 			w.Work.Go(func() {
 				defer endTurn()
-				w.endProbation(lease, ran, opened, remove, trials)
+				w.endProbation(lease, ran, slept, remove, trials)
 			})
 		}, nil
 	case !loop && failed.Crashes == 0:
-		endTrial, err := w.Begin(name, pause)
-		return func(ran, _ bool) { endTrial(ran) }, err
+		return w.Begin(name, pause)
 	case !alone && failed.Crashes >= splitAfter:
 		pause(func() { task.Sleep(w.Leaving, time.Until(w.groupStart())) })
 	}
-	endTrial, err := w.Begin(name, pause)
+	opened, err := w.Begin(name, pause)
 	if err != nil {
 		return nil, err
 	}
 	remove := w.writeNote(w.names.Probation(w.Me, name, failed.Crashes+1, time.Now()))
-	return func(ran, opened bool) {
-		endTrial(ran)
-		w.Work.Go(func() { w.endProbation(lease, ran, opened, remove, failed) })
+	return func(ran bool) {
+		opened(ran)
+		w.Work.Go(func() { w.endProbation(lease, ran, slept, remove, failed) })
 	}, nil
 }
 
@@ -78,22 +78,25 @@ func (w *Watch) groupStart() time.Time {
 }
 
 // endProbation removes a probation's key when its time is up or the lease has ended.
-// If the tenant opened and this replica outlives that time, the earlier evidence is
-// cleared too. Otherwise a tenant that sleeps sooner could never be cleared.
-func (w *Watch) endProbation(lease *holder.Lease, ran, opened bool, remove func(context.Context) error, earlier state.Suspicion) {
-	if opened && len(earlier.Keys) > 0 {
+// The earlier evidence is cleared if this replica outlives that time, and the tenant
+// was open throughout or slept. Otherwise a short Idle would never clear it.
+func (w *Watch) endProbation(lease *holder.Lease, ran bool, slept func() bool, remove func(context.Context) error, earlier state.Suspicion) {
+	end, passed := time.Now().Add(w.probationTime()), false
+	if ran {
+		select {
+		case <-time.After(time.Until(end)):
+			passed = true
+		case <-lease.Done():
+			passed = slept()
+		case <-w.Work.Life.Done():
+		}
+	}
+	if passed {
 		w.Work.Go(func() {
-			if task.Sleep(w.Work.Life, w.probationTime()); w.Work.Life.Err() == nil {
+			if task.Sleep(w.Work.Life, time.Until(end)); w.Work.Life.Err() == nil {
 				w.Work.Insist(func(ctx context.Context) error { return earlier.Clear(ctx, w.Store, string(w.names)) })
 			}
 		})
-	}
-	if ran {
-		select {
-		case <-time.After(w.probationTime()):
-		case <-lease.Done():
-		case <-w.Work.Life.Done():
-		}
 	}
 	w.Work.Insist(remove)
 }

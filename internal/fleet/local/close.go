@@ -90,6 +90,7 @@ func (s *Tenants[T]) hold(r *record[T], t *turn) {
 	}
 	if r.reason == Idle {
 		s.Metrics.Evicted("idle")
+		p.slept.Store(p.slot != nil && !p.slot.background)
 	}
 	s.transition(r, Holding)
 	began, quiet := time.Now(), p.requests.hold()

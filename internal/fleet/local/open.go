@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"example.com/tenure/holder"
@@ -38,6 +39,7 @@ type tenancy[T any] struct {
 	idle     *time.Timer
 	deletion deletion // not nil if it is closed to be deleted
 
+	slept    atomic.Bool // it closed for being idle, and not only background work had used it
 	requests admission
 }
 
@@ -79,21 +81,22 @@ func (s *Tenants[T]) openNow(r *record[T], lease *holder.Lease, t, admitted *tur
 		free()
 		return s.release(r, lease)
 	}
-	done, err := s.crashes.BeginOpen(r.name, lease, func(wait func()) {
+	p := &tenancy[T]{lease: lease, over: make(chan struct{})}
+	done, err := s.crashes.BeginOpen(r.name, lease, p.slept.Load, func(wait func()) {
 		free()
 		wait()
 		t = s.opening.await(urgent)
 	})
 	if err != nil || !wanted() {
 		if free(); err == nil {
-			done(false, false)
+			done(false)
 		}
 		return errors.Join(err, s.release(r, lease))
 	}
 	ctx, cancel := context.WithCancelCause(lease.Context())
 	unlink := context.AfterFunc(s.Work.Life, func() { cancel(ErrClosed) })
 	timeout := time.AfterFunc(s.OpenTimeout, func() { cancel(errSlow) })
-	p := &tenancy[T]{lease: lease, opened: ctx, over: make(chan struct{})}
+	p.opened = ctx
 	p.ctx, p.cancel = context.WithCancelCause(context.Background())
 	began := time.Now()
 	call := s.Work.Call("Open", func() (err error) {
@@ -101,7 +104,7 @@ func (s *Tenants[T]) openNow(r *record[T], lease *holder.Lease, t, admitted *tur
 		return err
 	})
 	returned := call.Wait(ctx, s.Work.Patience)
-	done(true, returned && call.Err == nil)
+	done(true)
 	unlink() // the tenant may use the context for as long as it has the lease
 	late := !timeout.Stop()
 	p.took = time.Since(began)
