@@ -20,7 +20,7 @@ import (
 var Available = Checker{
 	Name:  "available",
 	Sees:  "a key that cannot be acquired after all faults are healed",
-	Blind: "unavailability under faults, and whether the queue is fair",
+	Blind: "unavailability under faults or in a quarantine, and whether the queue is fair",
 	Needs: history.TellsOps,
 	check: checkAvailable,
 }

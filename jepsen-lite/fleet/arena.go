@@ -47,6 +47,8 @@ type Arena struct {
 	lists  bool              // it can be read
 	epochs bool              // its answers tell the epoch
 
+	quarantineEnds time.Time // when a first quarantine from before the last heal is over
+
 	asking  sync.WaitGroup // requests that nobody waits for
 	release func()         // gives the replicas' ports back
 
@@ -360,6 +362,7 @@ func (a *Arena) phases(ctx context.Context, p *plan.Plan) error {
 	}
 	a.rec.write(history.Event{Kind: history.Phase, F: history.PhaseLiveness})
 	load.Go(func() { a.watchStalls(loading) })
+	a.quarantineEnds = time.Now().Add(state.FirstQuarantine)
 	a.recovered(ctx, time.Duration(p.Available))
 	quiet()
 	load.Wait()
@@ -387,7 +390,7 @@ func (a *Arena) readOnce(ctx context.Context, r Replica, key string) error {
 
 // within repeats a request for each key until it succeeds, for at most d. The checkers
 // judge what fails. Injected kills can quarantine a healthy tenant, so d restarts with
-// each such refusal, for as long as a first quarantine can last.
+// each such refusal until quarantineEnds.
 func (a *Arena) within(ctx context.Context, d time.Duration, verb string, do func(context.Context, Replica, string) error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -399,7 +402,7 @@ func (a *Arena) within(ctx context.Context, d time.Duration, verb string, do fun
 		ctx, cancel := context.WithTimeout(ctx, once)
 		defer cancel()
 		err := do(ctx, r, key)
-		if err != nil && strings.Contains(err.Error(), tenanterr.ErrQuarantined.Error()) && time.Since(start) < state.FirstQuarantine {
+		if err != nil && strings.Contains(err.Error(), tenanterr.ErrQuarantined.Error()) && time.Now().Before(a.quarantineEnds) {
 			timeout.Reset(d)
 		}
 		return err
