@@ -54,7 +54,7 @@ func (f *Fleet[T]) Handle(tenant func(*http.Request) string, serve func(w http.R
 	return f.handler(tenant, func(r *http.Request, x *httpproxy.Exchange) (Outcome, error) {
 		status := new(int)
 		return f.Route(r.Context(), Call[T]{
-			Tenant: x.Tenant, Method: r.Pattern, Forward: forwardHTTP(x), status: status,
+			Tenant: x.Tenant, Method: r.Pattern, Forward: forwardHTTP(x), status: status, beforeQueue: x.Prefetch,
 			Serve: func(ctx context.Context, t T, _ *holder.Lease) error {
 				return x.Serve(ctx, local.GateOf(ctx), func(w http.ResponseWriter, r *http.Request) error {
 					err := serve(w, r, t)

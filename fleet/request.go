@@ -63,7 +63,7 @@ func (e *ElsewhereError) Error() string {
 // close of the tenant for too long.
 func (f *Fleet[T]) Do(ctx context.Context, tenant string, work func(ctx context.Context, t T) error) error {
 	q, began := &local.Query{Tenant: tenant}, time.Now()
-	request, err := f.enter(ctx, q)
+	request, err := f.enter(ctx, q, nil)
 	if err != nil {
 		f.monitor.refused(tenant, began, err)
 		return err

@@ -49,7 +49,8 @@ type Call[T any] struct {
 	// return that.
 	Forward func(ctx context.Context, to Hop) (Outcome, error)
 
-	status *int // of the HTTP response that Serve has written
+	status      *int   // of the HTTP response that Serve has written
+	beforeQueue func() // if set, it is called before the first wait for a slot
 }
 
 // Route runs a call on the replica that serves its tenant, at most once. It waits
@@ -116,7 +117,7 @@ func (f *Fleet[T]) runHere(ctx context.Context, q *local.Query, c Call[T]) (Outc
 		return outcomeOf(err), err
 	}
 	began := time.Now()
-	request, err := f.enter(ctx, q)
+	request, err := f.enter(ctx, q, c.beforeQueue)
 	if err != nil {
 		return NotExecuted, err
 	}

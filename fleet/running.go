@@ -34,7 +34,7 @@ func (c Config[T]) newLimiter() *running.Limiter {
 //
 // It enters first, so that a request takes no slot to be forwarded or to wait for a
 // wake. Without a free slot it waits outside the tenant, where it delays no move.
-func (f *Fleet[T]) enter(ctx context.Context, q *local.Query) (*local.Request[T], error) {
+func (f *Fleet[T]) enter(ctx context.Context, q *local.Query, beforeQueue func()) (*local.Request[T], error) {
 	if f.limiter == nil || local.Nested(ctx) { // its caller may hold the last slot
 		return f.tenants.Enter(ctx, q)
 	}
@@ -56,7 +56,9 @@ func (f *Fleet[T]) enter(ctx context.Context, q *local.Query) (*local.Request[T]
 		if first {
 			defer f.tenants.Expect(q.Tenant)()
 		}
-		request.Leave()
+		if request.Leave(); first && beforeQueue != nil {
+			beforeQueue()
+		}
 		if slot, err = f.awaitSlot(ctx, q); err != nil {
 			return nil, err
 		}

@@ -16,6 +16,7 @@ import (
 	"example.com/tenure/fleet"
 	"example.com/tenure/holder"
 	"example.com/tenure/holder/holdertest"
+	"example.com/tenure/internal/fleet/local"
 )
 
 // A limitedReplica runs one request at a time.
@@ -241,4 +242,48 @@ func TestMaxRunningIsValidated(t *testing.T) {
 	if !errors.Is(err, tenure.ErrInvalid) || !strings.Contains(err.Error(), "max_running") {
 		t.Errorf("got %v", err)
 	}
+}
+
+// Work that a request leaves behind, with the request's context values, is not nested.
+func TestMaxRunningLimitsDetachedWork(t *testing.T) {
+	for name, mark := range map[string]func(context.Context) context.Context{
+		"local request":        func(ctx context.Context) context.Context { return ctx },
+		"nested call received": local.WithNested,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			r := joinLimited(t, holdertest.NewStore(nil), "r1")
+			var detached context.Context
+			call, end := context.WithCancel(t.Context())
+			if err := r.Do(mark(call), "a", func(ctx context.Context, _ string) error { detached = context.WithoutCancel(ctx); return nil }); err != nil {
+				t.Fatal(err)
+			}
+			end()
+			r.occupy("a", func(context.Context) {})
+			if r.delay(detached, "a") == 0 {
+				t.Errorf("%s: detached work did not wait for a slot", name)
+			}
+		})
+	}
+}
+
+// The alarm scheduler backs off for seconds after such a refusal, and up to an hour after others.
+func TestMaxRunningRefusalCountsAsBusy(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := joinLimited(t, holdertest.NewStore(nil), "r1")
+		var refused atomic.Int32
+		var calls sync.WaitGroup
+		for range 20 {
+			calls.Go(func() {
+				err := r.Do(t.Context(), "a", func(context.Context, string) error { time.Sleep(900 * time.Millisecond); return nil })
+				if err != nil && !local.IsBusy(err) {
+					t.Errorf("not counted as busy: %v", err)
+				} else if err != nil {
+					refused.Add(1)
+				}
+			})
+		}
+		if calls.Wait(); refused.Load() == 0 {
+			t.Error("no call was refused")
+		}
+	})
 }

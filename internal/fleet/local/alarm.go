@@ -8,6 +8,7 @@ import (
 	"example.com/tenure"
 	"example.com/tenure/holder"
 	"example.com/tenure/internal/fleet/alarm"
+	"example.com/tenure/internal/fleet/running"
 )
 
 // Responsible reports whether a request for the tenant would run on this replica, or wake
@@ -23,7 +24,8 @@ func (s *Tenants[T]) Responsible(name string) bool {
 // IsBusy reports whether a request was refused, or timed out, for lack of capacity.
 func IsBusy(err error) bool {
 	var unavailable *tenure.UnavailableError
-	return errors.As(err, &unavailable) && (unavailable.Reason == overloaded.reason || errors.Is(err, ErrFull) || errors.Is(err, context.DeadlineExceeded))
+	return errors.As(err, &unavailable) && (unavailable.Reason == overloaded.reason || errors.Is(err, ErrFull) ||
+		errors.Is(err, running.ErrTimeout) || errors.Is(err, running.ErrQueueFull) || errors.Is(err, context.DeadlineExceeded))
 }
 
 // startAlarm starts the timer of a tenant that has opened. The caller holds the lock.

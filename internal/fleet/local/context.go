@@ -25,11 +25,21 @@ func WithBackground(ctx context.Context) context.Context {
 // IsBackground reports whether ctx has the mark of WithBackground.
 func IsBackground(ctx context.Context) bool { return ctx.Value(backgroundKey{}) != nil }
 
-// Nested reports whether ctx belongs to a request of any tenant.
+// Nested reports whether ctx belongs to a running request of any tenant.
 func Nested(ctx context.Context) bool { return ctx.Value(inside{}) != nil }
 
 // WithNested marks the context of a call that a request on another replica has made.
-func WithNested(ctx context.Context) context.Context { return context.WithValue(ctx, inside{}, true) }
+// The mark ends with ctx, so that work which outlives the call does not inherit it.
+func WithNested(ctx context.Context) context.Context { return nestedContext{ctx} }
+
+type nestedContext struct{ context.Context }
+
+func (c nestedContext) Value(key any) any {
+	if key == (inside{}) && c.Err() == nil {
+		return true
+	}
+	return c.Context.Value(key)
+}
 
 // A requestContext is cancelled with its parent, with the lease, with the tenancy,
 // and at the end of the request. Registering with all of them costs more than the
@@ -60,7 +70,7 @@ func (c *requestContext) Err() error {
 }
 
 func (c *requestContext) Value(key any) any {
-	if in, ok := key.(inside); ok && (in.tenant == "" || in.tenant == c.tenant) {
+	if in, ok := key.(inside); ok && (in.tenant == "" || in.tenant == c.tenant) && !c.ended.Load() {
 		return true
 	}
 	if key == (gateKey{}) {

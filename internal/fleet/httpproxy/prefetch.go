@@ -1,0 +1,45 @@
+package httpproxy
+
+import (
+	"bytes"
+	"io"
+)
+
+// maxPrefetch limits the memory of a request that waits in a queue.
+const maxPrefetch = 16 << 10
+
+// Prefetch reads a small body ahead for a request that is about to wait. An HTTP/1 server
+// notices that a client has disconnected only once the body has been read to its end.
+func (x *Exchange) Prefetch() {
+	r, rec := x.r, &x.recorder
+	touched := x.body != nil || len(rec.kept) > 0 || rec.replaced || rec.overflow
+	small := hasBody(r) && r.ContentLength > 0 && r.ContentLength <= maxPrefetch
+	if touched || !small || x.arrived.ProtoMajor != 1 || x.arrived.Header["Expect"] != nil {
+		return
+	}
+	body := &prefetched{ReadCloser: r.Body}
+	rec.kept, body.err = io.ReadAll(io.LimitReader(r.Body, maxPrefetch+1)) // middleware may inflate it
+	body.head.Reset(rec.kept)
+	if body.err != nil && rec.ReadCloser != nil { // a forward must not take the part for the whole
+		rec.ReadCloser = &prefetched{ReadCloser: rec.ReadCloser, err: body.err}
+	}
+	x.r = r.WithContext(r.Context())
+	x.r.Body = body
+}
+
+// A prefetched body returns what was read ahead, and then that read's error or the rest.
+type prefetched struct {
+	io.ReadCloser
+	head bytes.Reader
+	err  error
+}
+
+func (b *prefetched) Read(p []byte) (int, error) {
+	switch {
+	case b.head.Len() > 0:
+		return b.head.Read(p)
+	case b.err != nil:
+		return 0, b.err
+	}
+	return b.ReadCloser.Read(p)
+}
