@@ -12,6 +12,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -405,24 +406,25 @@ func TestFirstMemberThatHeardNothing(t *testing.T) {
 
 // While a member runs, another process with its name takes nothing from it.
 func TestTwinOfAMemberStaysOut(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, 3)
-	id := c.others(c.leader())[0].Status().ID
-	twin := c.config(id)
-	twin.Dir, twin.Listen = t.TempDir(), freeport.For(t)
-	other, err := node.Open(t.Context(), twin)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer other.Close()
-	for ctx := within(t, 20*time.Second); !strings.Contains(other.Status().WaitsFor, "heard of a member "+id); time.Sleep(5 * time.Millisecond) {
-		if ctx.Err() != nil {
-			t.Fatalf("the twin waits for %q", other.Status().WaitsFor)
+	synctest.Test(t, func(t *testing.T) {
+		c := newVirtualCluster(t, 3, nil)
+		id := c.others(c.leader())[0].Status().ID
+		twin := c.config(id)
+		twin.Dir, twin.Listen, twin.Network = t.TempDir(), "twin:1", c.net.Host("twin")
+		other, err := node.Open(t.Context(), twin)
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
-	if c.nodes[id].Err() != nil || other.Status().ClusterID != "" {
-		t.Errorf("the member: %v; the twin: %+v", c.nodes[id].Err(), other.Status())
-	}
+		defer other.Close()
+		for ctx := within(t, 20*time.Second); !strings.Contains(other.Status().WaitsFor, "heard of a member "+id); time.Sleep(5 * time.Millisecond) {
+			if ctx.Err() != nil {
+				t.Fatalf("the twin waits for %q", other.Status().WaitsFor)
+			}
+		}
+		if c.nodes[id].Err() != nil || other.Status().ClusterID != "" {
+			t.Errorf("the member: %v; the twin: %+v", c.nodes[id].Err(), other.Status())
+		}
+	})
 }
 
 // A copy of a member's folder is not started beside it.

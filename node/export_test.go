@@ -24,3 +24,15 @@ var EpochBase = epochBase
 func (n *Node) ListFor(ctx context.Context, l tenure.Listing) (tenure.Page, error) {
 	return n.listFor(ctx, l)
 }
+
+// OccupyListings takes all turns of clients' listings until release is called.
+func (n *Node) OccupyListings() (release func()) {
+	for range cap(n.listings) {
+		n.listings <- struct{}{}
+	}
+	return func() {
+		for range cap(n.listings) {
+			<-n.listings
+		}
+	}
+}

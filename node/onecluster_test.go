@@ -65,8 +65,8 @@ func TestEmptiedFirstMemberOfAGrownCluster(t *testing.T) {
 	awaitVoters(t, c, 3)
 	c.ready()
 	want := c.nodes["n2"].Status().ClusterID
-	if err := c.nodes["n2"].Remove(within(t, 30*time.Second), "n1"); err != nil {
-		t.Fatal(err)
+	if remove(t, "n1", c.nodes["n2"]); t.Failed() {
+		return
 	}
 	<-c.nodes["n1"].Done()
 	c.nodes["n1"].Close()

@@ -16,6 +16,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"example.com/tenure"
@@ -443,49 +444,36 @@ func TestRenewalsHaveMemoryOfTheirOwn(t *testing.T) {
 
 // Who asks for listings without end keeps nobody from reading a key.
 func TestListingsHoldUpNoOtherRead(t *testing.T) {
-	const keys, listings = 20_000, 1500
-	ctx := within(t, time.Minute)
-	leader := newCluster(t, 1).leader()
-	ask := tenure.AcquireRequest{Owner: "o"}
-	for i := range keys {
-		ask.Asks = append(ask.Asks, tenure.Ask{Key: fmt.Sprint(i), RequestID: "1", TTL: time.Minute})
-	}
-	for _, result := range leader.Acquire(ctx, ask) {
-		if result.Err != nil {
-			t.Fatal(result.Err)
-		}
-	}
-	dial := func() *client.Client {
-		c, err := client.Dial(client.Config{Addrs: []string{leader.Addr()}})
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { c.Close() })
-		return c
-	}
-	greedy, modest := dial(), dial()
-	var done atomic.Int64
-	var asked sync.WaitGroup
-	for range listings {
-		asked.Go(func() {
-			if _, err := greedy.List(ctx, tenure.Listing{Limit: 1}); err != nil {
-				t.Error(err)
+	synctest.Test(t, func(t *testing.T) {
+		const listings = 1500
+		ctx := within(t, time.Minute)
+		c := newVirtualCluster(t, 1, nil)
+		leader := c.leader()
+		dial := func(host string) *client.Client {
+			conn, err := client.Dial(client.Config{Addrs: []string{leader.Addr()}, Network: c.net.Host(host)})
+			if err != nil {
+				t.Fatal(err)
 			}
-			done.Add(1)
-		})
-	}
-	for done.Load() == 0 { // until they are under way
-		time.Sleep(time.Millisecond)
-	}
-	least := int64(listings) // that were done during a read: this test itself may stand still during one
-	for before := done.Load(); before < listings; before = done.Load() {
-		if _, err := modest.Get(ctx, "1"); err != nil {
-			t.Error(err)
+			t.Cleanup(func() { conn.Close() })
+			return conn
 		}
-		least = min(least, done.Load()-before)
-	}
-	if least > listings/4 {
-		t.Errorf("a key was read after %d of %d listings", least, listings)
-	}
-	asked.Wait()
+		greedy, modest := dial("greedy"), dial("modest")
+		release := leader.OccupyListings()
+		var done atomic.Int64
+		var asked sync.WaitGroup
+		for range listings {
+			asked.Go(func() {
+				if _, err := greedy.List(ctx, tenure.Listing{Limit: 1}); err != nil {
+					t.Error(err)
+				}
+				done.Add(1)
+			})
+		}
+		time.Sleep(100 * time.Millisecond)
+		if _, err := modest.Get(within(t, 100*time.Millisecond), "k"); err != nil || done.Load() != 0 {
+			t.Errorf("a read while all listings should wait: %v, and %d listings were done", err, done.Load())
+		}
+		release()
+		asked.Wait()
+	})
 }

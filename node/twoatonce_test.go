@@ -3,6 +3,7 @@ package node_test
 import (
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"example.com/tenure/internal/freeport"
@@ -84,30 +85,31 @@ func TestTwoJoinAsTheLeaderDies(t *testing.T) {
 
 // Two of five come back with empty folders, and the leader dies while they take their places.
 func TestTwoComeBackEmptyAsTheLeaderDies(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, 5)
-	leader := c.leader()
-	var emptied []string
-	for _, n := range c.others(leader)[:2] {
-		id := n.Status().ID
-		emptied = append(emptied, id)
-		n.Close()
-		c.dirs[id] = t.TempDir()
-	}
-	for _, id := range emptied {
-		c.open(id)
-	}
-	for ctx := within(t, 30*time.Second); c.nodes[emptied[0]].Status().ClusterID == "" && c.nodes[emptied[1]].Status().ClusterID == ""; time.Sleep(time.Millisecond) {
-		if ctx.Err() != nil {
-			t.Fatal("neither takes its place")
+	synctest.Test(t, func(t *testing.T) {
+		c := newVirtualCluster(t, 5, nil)
+		leader := c.leader()
+		var emptied []string
+		for _, n := range c.others(leader)[:2] {
+			id := n.Status().ID
+			emptied = append(emptied, id)
+			n.Close()
+			c.dirs[id] = t.TempDir()
 		}
-	}
-	leader.Close()
-	c.open(leader.Status().ID)
-	for _, id := range emptied {
-		if err := c.nodes[id].WaitReady(within(t, time.Minute)); err != nil {
-			t.Errorf("%s: %v", id, err)
+		for _, id := range emptied {
+			c.open(id)
 		}
-	}
-	awaitVoters(t, c, 5)
+		for ctx := within(t, 30*time.Second); c.nodes[emptied[0]].Status().ClusterID == "" && c.nodes[emptied[1]].Status().ClusterID == ""; time.Sleep(time.Millisecond) {
+			if ctx.Err() != nil {
+				t.Fatal("neither takes its place")
+			}
+		}
+		leader.Close()
+		c.open(leader.Status().ID)
+		for _, id := range emptied {
+			if err := c.nodes[id].WaitReady(within(t, time.Minute)); err != nil {
+				t.Errorf("%s: %v", id, err)
+			}
+		}
+		awaitVoters(t, c, 5)
+	})
 }
