@@ -42,12 +42,17 @@ func checkServed(h *history.History, f *Finding) {
 		list := openings[key]
 		f.releasedInVain(key, ops[key])
 		f.Looked += len(list)
-		for i, o := range list {
+		var before *opening
+		for _, o := range list {
 			f.servedWhileClosing(o)
 			f.evicted(h, o)
-			if i > 0 && h.Terms.Timed {
-				f.openTwice(list[i-1], o)
+			if !h.Terms.Timed || o.pausedPastItsFence(h) {
+				continue
 			}
+			if before != nil {
+				f.openTwice(before, o)
+			}
+			before = o
 		}
 		if phased && h.Terms.Available > 0 {
 			f.servedAgain(h, key, list, healed, bound)
@@ -101,6 +106,20 @@ func closedTenures(h *history.History) map[tenureID]bool {
 		}
 	}
 	return closed
+}
+
+// pausedPastItsFence reports whether the lease ran out in a pause before the opening was
+// recorded. No gate check can prevent such an Open, and the tenant then serves nothing.
+func (o *opening) pausedPastItsFence(h *history.History) bool {
+	var fence time.Duration
+	for _, hold := range o.Holds {
+		if hold.T <= o.opened.T {
+			fence = max(fence, hold.Fence)
+		}
+	}
+	return fence <= o.opened.T && slices.ContainsFunc(h.Faults, func(s history.Span) bool {
+		return pauses[s.Event.F] && slices.Contains(s.Event.Targets, o.opened.Client) && s.From < fence && fence <= s.To
+	})
 }
 
 // openTwice is T1. Whoever gave its lease up early has to have closed the tenant
