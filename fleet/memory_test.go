@@ -31,7 +31,10 @@ func TestDemandLeavesNothing(t *testing.T) {
 		c.Open, c.Close = func(context.Context, string, *holder.Lease) (*book, error) { return nil, nil }, nil
 	}
 	if !*realNode {
-		inWorld(t, 3, 0, onDemand(demand, stateless), func(w *world, all []*replica) { w.checkMemory(w.store, all, 100*time.Millisecond) })
+		inWorld(t, 3, 0, onDemand(demand, stateless), func(w *world, all []*replica) {
+			reserveTimers(*idleNames)
+			w.checkMemory(w.store, all, 100*time.Millisecond)
+		})
 		return
 	}
 	w, addr := newWorld(t, 0), freeport.For(t)
@@ -43,6 +46,19 @@ func TestDemandLeavesNothing(t *testing.T) {
 	all := []*replica{w.join("r1"), w.join("r2"), w.join("r3")}
 	time.Sleep(5 * time.Second) // until the planner has its key
 	w.checkMemory(n, all, 0)
+}
+
+// reserveTimers grows the runtime's timer heap in advance. In virtual time it holds the
+// timers of all wakes at once, and a later growth would look like a leak of 2 MB.
+func reserveTimers(n int) {
+	timers := make([]*time.Timer, n)
+	for i := range timers {
+		timers[i] = time.AfterFunc(time.Second, func() {})
+	}
+	for _, timer := range timers {
+		timer.Stop()
+	}
+	time.Sleep(2 * time.Second)
 }
 
 // checkMemory wakes names and restarts replicas. The heap includes the cluster's. It
@@ -100,7 +116,7 @@ func (w *world) checkMemory(cluster state.Lister, all []*replica, restartPause t
 	}
 	restarted := heap()
 	w.Logf("heap: %d kB after a tenth of the names, %d kB after all, %d kB after the restarts", first>>10, last>>10, restarted>>10)
-	if *idleNames >= 1_000_000 && max(last, restarted) > first+first/10 {
-		w.Error("the heap grew by more than 10%")
+	if limit := min(first/10, 1900<<10); *idleNames >= 1_000_000 && max(last, restarted) > first+limit {
+		w.Errorf("the heap grew by more than %d kB", limit>>10)
 	}
 }
