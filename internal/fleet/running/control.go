@@ -16,13 +16,16 @@ const (
 	// Light calls may therefore cause a delay of up to maxLightDelay.
 	lightCost     = 500 * time.Microsecond
 	maxLightDelay = 100 * time.Millisecond
-	// costWindow is the time per CPU over which the cost is averaged. A single sample
+	// costWindow is the time over which the cost is averaged. A single sample
 	// may hold only the parsing of a wave of requests, or only its cheap calls.
 	costWindow = 100 * time.Millisecond
 	// unknownCost is the CPU time assumed for a call that has not finished.
 	unknownCost = 5 * time.Millisecond
 	// maxGrowth is the most slots that one finished call adds.
 	maxGrowth = 8
+	// holdTime is how long light calls keep their limit after the last one had to queue.
+	// They come in waves, and queueing adds a fifth to their cost.
+	holdTime = time.Second
 )
 
 // A controller holds the measurements that adapt the limit.
@@ -35,6 +38,7 @@ type controller struct {
 	waiting    int           // calls then
 	work       float64       // recent CPU time, in nanoseconds
 	calls      float64       // that finished during that work
+	unqueued   time.Duration // since the demand last exceeded the limit
 	lightUntil time.Time     // until then, calls start without yielding
 }
 
@@ -50,12 +54,24 @@ type sample struct {
 	cpu      time.Duration
 }
 
+// available returns the CPU time that the process is known to have had. A late sample
+// does not count fully, because the process may have been throttled.
+func (s sample) available(cpus int) time.Duration {
+	return max(s.cpu, min(s.elapsed, 2*interval)*time.Duration(cpus))
+}
+
+// overlapped reports whether light calls that already held their slots caused the delay.
+// The limit then controls it, and a yield would only gather the calls into one wave.
+func (s sample) overlapped() bool {
+	return s.ahead <= s.running && s.delay < time.Duration(s.ahead)*lightCost
+}
+
 // record adds a sample to the average cost. Time that may have been spent on parsing
 // the queued requests does not make calls look expensive.
 func (c *controller) record(s sample, cpus int) {
 	cpu := min(s.cpu, max(s.cpu-time.Duration(s.queued)*lightCost, time.Duration(s.finished)*lightCost))
 	window := float64(costWindow) * float64(cpus)
-	keep := window / (window + float64(s.cpu))
+	keep := window / (window + float64(s.available(cpus)))
 	c.work, c.calls = c.work*keep+float64(cpu), c.calls*keep+float64(s.finished)
 }
 
@@ -96,7 +112,7 @@ func (l *Limiter) tick() {
 		l.releaseStreams(now)
 	}
 	s.finished, s.typical, s.queued = c.finished, c.typical, l.waiting-c.waiting
-	if c.record(s, l.cpus); c.light() && s.delay <= maxLightDelay {
+	if c.record(s, l.cpus); c.light() && (s.delay <= maxLightDelay || s.overlapped()) {
 		c.lightUntil = now.Add(maxLightDelay)
 	}
 	if l.auto {
@@ -120,7 +136,11 @@ func (l *Limiter) releaseStreams(now time.Time) {
 // adapt returns the next limit.
 func (l *Limiter) adapt(s sample) int {
 	running, tolerated := l.running.Len(), l.control.tolerated()
-	switch demand := running + l.waiting; {
+	demand := running + l.waiting
+	if l.control.unqueued += s.elapsed; demand > l.limit {
+		l.control.unqueued = 0
+	}
+	switch {
 	case s.delay > tolerated:
 		limit := l.limit
 		if !l.control.light() { // light calls come in waves, between which few run
@@ -130,6 +150,7 @@ func (l *Limiter) adapt(s sample) int {
 		return max(limit-int(float64(runnable)*(1-float64(tolerated)/float64(s.delay))), perCPU/2*l.cpus)
 	case demand > l.limit:
 		return min(l.limit+l.growth(s), demand)
+	case l.control.light() && l.control.unqueued < holdTime: // keep the limit for the next wave
 	case demand < l.limit: // the next burst may be of another kind
 		return max(l.limit-1-(l.limit-running)/32, perCPU*l.cpus)
 	}
@@ -143,7 +164,7 @@ func (l *Limiter) adapt(s sample) int {
 // occupy the slots. Fast growth is therefore in proportion to the typical calls.
 func (l *Limiter) growth(s sample) int {
 	c, cpus := &l.control, time.Duration(l.cpus)
-	idle := max(min(s.elapsed, 2*interval)*cpus-s.cpu, 0)
+	idle := s.available(l.cpus) - s.cpu
 	growth := max(int(idle.Round(unknownCost)/unknownCost), 1)
 	if c.light() {
 		cost := max(time.Duration(c.work/c.calls), time.Microsecond)

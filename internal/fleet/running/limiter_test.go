@@ -249,6 +249,59 @@ func TestAdaptToWaves(t *testing.T) {
 	}
 }
 
+func TestOnlyLightCallsKeepTheirLimit(t *testing.T) {
+	const ms = time.Millisecond
+	light, expensive := sample{elapsed: 100 * ms, cpu: 10 * ms, finished: 100}, sample{elapsed: 100 * ms, cpu: 100 * ms, finished: 20}
+	for name, c := range map[string]struct {
+		sample sample
+		want   time.Duration
+	}{"light": {light, holdTime}, "expensive": {expensive, expensive.elapsed}} {
+		l := &Limiter{cpus: 1, limit: 1000}
+		for range 2 { // a waiter renews the hold
+			l.control.record(c.sample, 1)
+			l.waiting = l.limit + 1
+			l.limit = l.adapt(c.sample)
+			l.waiting = 0
+			var held time.Duration
+			for peak := l.limit; l.limit == peak && held < time.Minute; held += c.sample.elapsed {
+				l.limit = l.adapt(c.sample)
+			}
+			if held != c.want {
+				t.Errorf("%s: the limit falls after %v, want %v", name, held, c.want)
+			}
+		}
+	}
+}
+
+func TestOverlapped(t *testing.T) {
+	const delay = 150 * time.Millisecond
+	for name, c := range map[string]struct {
+		sample sample
+		want   bool
+	}{
+		"a wave wakes up":         {sample{delay: delay, running: 2000, ahead: 1500}, true},
+		"calls never wait":        {sample{delay: delay, running: 1, ahead: 1500}, false},
+		"calls became expensive":  {sample{delay: delay, running: 2000, ahead: 30}, false},
+		"other work caused delay": {sample{delay: delay, running: 2000}, false},
+	} {
+		if got := c.sample.overlapped(); got != c.want {
+			t.Errorf("%s: got %t", name, got)
+		}
+	}
+}
+
+// Accepting connections is not a cost of the calls that follow.
+func TestCostIsForgottenWhileIdle(t *testing.T) {
+	var c controller
+	c.record(sample{elapsed: 50 * time.Millisecond, cpu: 50 * time.Millisecond}, 1)
+	for range 3 * costWindow / interval {
+		c.record(sample{elapsed: interval, cpu: lightCost / 5, finished: 1}, 1)
+	}
+	if !c.light() {
+		t.Errorf("a call costs %v", time.Duration(c.work/c.calls))
+	}
+}
+
 // newCounted returns an adaptive limiter for which each call of charge uses CPU time.
 func newCounted() (l *Limiter, charge func(time.Duration)) {
 	var used atomic.Int64
