@@ -89,7 +89,7 @@ type cluster []string
 
 var client = &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 4096}}
 
-func start(t *testing.T, replicas, maxRunning int) (c cluster) {
+func start(t testing.TB, replicas, maxRunning int) (c cluster) {
 	var peers []node.Peer
 	for i := range replicas {
 		peers, c = append(peers, node.Peer{ID: fmt.Sprint("r", i), Addr: freeport.For(t)}), append(c, freeport.For(t))
@@ -140,8 +140,14 @@ func (c cluster) counts() (total replicaCounts) {
 	return total
 }
 
-// load returns the successful requests per second. work is "SLEEP/COMPUTE".
-func (c cluster) load(conns int, work string, d time.Duration) float64 {
+// warmUp is the time for opening the connections and for raising the limit.
+const warmUp = 2 * time.Second
+
+// rates are successful requests per second, with and without the warm-up.
+type rates struct{ overall, sustained float64 }
+
+// load sends requests for the time d. work is "SLEEP/COMPUTE".
+func (c cluster) load(conns int, work string, d time.Duration) rates {
 	ctx, cancel := context.WithTimeout(context.Background(), d)
 	defer cancel()
 	var served atomic.Int64
@@ -155,8 +161,11 @@ func (c cluster) load(conns int, work string, d time.Duration) float64 {
 			}
 		})
 	}
+	end, _ := ctx.Deadline()
+	time.Sleep(time.Until(end.Add(warmUp - d)))
+	early, remaining := served.Load(), time.Until(end)
 	clients.Wait()
-	return float64(served.Load()) / d.Seconds()
+	return rates{float64(served.Load()) / d.Seconds(), float64(served.Load()-early) / remaining.Seconds()}
 }
 
 // disrupts loads three replicas, and reports whether that caused an election or a fence.
@@ -166,7 +175,7 @@ func disrupts(t *testing.T, maxRunning int, loads map[string]int) bool {
 	var all sync.WaitGroup
 	for work, conns := range loads {
 		all.Go(func() {
-			t.Logf("%d connections, %s: %.0f requests per second", conns, work, c.load(conns, work, 10*time.Second))
+			t.Logf("%d connections, %s: %.0f requests per second", conns, work, c.load(conns, work, 10*time.Second).overall)
 		})
 	}
 	all.Wait()
@@ -191,6 +200,7 @@ func TestLoadCausesNoElectionOrFence(t *testing.T) {
 		"compute for long":    {fleet.AutoRunning, map[string]int{"0/200ms": 600}},
 		"compute briefly":     {fleet.AutoRunning, map[string]int{"0/300us": 1500}},
 		"read, then compute":  {fleet.AutoRunning, map[string]int{"100ms/5ms": 1500}},
+		"read, then briefly":  {fleet.AutoRunning, map[string]int{"100ms/300us": 1500}},
 		"cheap and expensive": {fleet.AutoRunning, map[string]int{"0/0": 600, "100ms/5ms": 900}},
 		"mixed":               {fleet.AutoRunning, map[string]int{"500ms/0": 1000, "30ms/5ms": 600}},
 	} {
@@ -202,15 +212,23 @@ func TestLoadCausesNoElectionOrFence(t *testing.T) {
 	}
 }
 
-func TestLoadThatWaitsKeepsItsRate(t *testing.T) {
-	rates := map[int]float64{}
-	for _, maxRunning := range []int{0, fleet.AutoRunning} {
-		t.Run(fmt.Sprint(maxRunning), func(t *testing.T) {
-			rates[maxRunning] = start(t, 1, maxRunning).load(2000, "100ms/0", 8*time.Second)
-			t.Logf("%.0f requests per second", rates[maxRunning])
-		})
+// BenchmarkLoadThatWaits compares AutoRunning with no limit. The load saturates the CPU,
+// and single runs differ by up to 20%, so it logs the ratio of alternating runs' totals.
+// TestAutoDoesNotThrottleWaitingCalls checks the same load in virtual time.
+func BenchmarkLoadThatWaits(b *testing.B) {
+	const rounds = 10
+	overall, sustained := map[int]float64{}, map[int]float64{}
+	for range rounds {
+		for _, maxRunning := range []int{0, fleet.AutoRunning} {
+			b.Run(fmt.Sprint("MaxRunning=", maxRunning), func(b *testing.B) {
+				r := start(b, 1, maxRunning).load(2000, "100ms/0", 8*time.Second)
+				b.ReportMetric(r.overall, "overall/s")
+				b.ReportMetric(r.sustained, "sustained/s")
+				overall[maxRunning] += r.overall
+				sustained[maxRunning] += r.sustained
+			})
+		}
 	}
-	if share := rates[fleet.AutoRunning] / rates[0]; share < 0.9 {
-		t.Errorf("AutoRunning keeps %.0f%% of the unlimited rate, want 90%%", 100*share)
-	}
+	b.Logf("AutoRunning keeps %.1f%% of the sustained rate, and %.1f%% including the first %v",
+		100*sustained[fleet.AutoRunning]/sustained[0], 100*overall[fleet.AutoRunning]/overall[0], warmUp)
 }
