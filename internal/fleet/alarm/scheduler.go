@@ -254,7 +254,10 @@ func (s *Scheduler) finish(e *entry, err error, cancelled bool) {
 			doublings = min(doublings, busyFailures)
 		}
 		e.notBefore = after(min(minBackoff<<doublings, maxBackoff))
-		if e.failures++; !busy || e.failures > busyFailures {
+		if !busy || e.failures <= busyFailures { // or overload would lengthen the next error's backoff
+			e.failures++
+		}
+		if !busy || e.failures > busyFailures {
 			s.Report(e.tenant, err)
 		}
 	}
