@@ -167,7 +167,33 @@ func TestShortWakesClearATenant(t *testing.T) {
 	})
 }
 
-// A wake for an alarm closes the tenant at once, before it could crash the replica.
+// On a full replica, tenants are evicted long before they have been idle for Idle.
+func TestEvictionsClearATenant(t *testing.T) {
+	inWorld(t, 1, 2, func(w *world) {
+		w.hangs = true
+		onDemand(fleet.Demand{Idle: time.Hour, MaxOpen: 1})(w)
+	}, func(w *world, _ []*replica) {
+		w.must(fleet.Cordon(w.Context(), w.store, "books", "entry"))
+		entry := w.join("entry")
+		wake := func(tenant string) (owner string) {
+			w.must(entry.use(tenant, func(_ context.Context, b *book) error { owner = b.at.name; return nil }))
+			return owner
+		}
+		for i := range 8 {
+			w.crash(wake(w.names[0]), time.Second)
+			time.Sleep(20 * time.Second)
+			if q := w.quarantinedNames(); len(q) > 0 {
+				t.Fatalf("quarantined after %d crashes: %v", i+1, q)
+			}
+			wake(w.names[0])
+			time.Sleep(2 * time.Second)
+			wake(w.names[1])
+			time.Sleep(20 * time.Second)
+		}
+	})
+}
+
+// A wake for an alarm closes the tenant immediately, before it could crash the replica.
 func TestBackgroundWakesClearNoTenant(t *testing.T) {
 	inWorld(t, 3, 1, func(w *world) {
 		w.hangs = true

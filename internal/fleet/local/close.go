@@ -90,6 +90,8 @@ func (s *Tenants[T]) hold(r *record[T], t *turn) {
 	}
 	if r.reason == Idle {
 		s.Metrics.Evicted("idle")
+	}
+	if r.reason == Idle || r.reason == Evicted {
 		p.slept.Store(p.slot != nil && !p.slot.background)
 	}
 	s.transition(r, Holding)

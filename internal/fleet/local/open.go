@@ -39,7 +39,7 @@ type tenancy[T any] struct {
 	idle     *time.Timer
 	deletion deletion // not nil if it is closed to be deleted
 
-	slept    atomic.Bool // it closed for being idle, and not only background work had used it
+	slept    atomic.Bool // it closed for being idle or was evicted, and not only background work had used it
 	requests admission
 }
 
