@@ -5,7 +5,6 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
-	"runtime/debug"
 	"strings"
 	"sync"
 	"time"
@@ -105,24 +104,6 @@ func (r *replica) runAttempt(ctx context.Context, d *database, a attempt) (proce
 		}
 		return err
 	}))
-}
-
-func (r *replica) callJob(ctx context.Context, d *database, name string, arg []byte) (err error) {
-	kind, declared := r.app.jobs[name]
-	if !declared {
-		return errors.New("this version of the app does not declare the job")
-	}
-	t := &Tenant{Name: d.name, db: d, request: ctx}
-	defer t.ended.Store(true)
-	defer func() {
-		if p := recover(); p != nil {
-			r.log.Error("a job panicked", "tenant", d.name, "job", name, "stack", string(debug.Stack()))
-			err = fmt.Errorf("panic: %v", p)
-		}
-	}()
-	ctx, cancel := context.WithTimeout(ctx, kind.timeout)
-	defer cancel()
-	return kind.run(ctx, t, arg)
 }
 
 // retryAt returns the end of this attempt's backoff, if that starts now.

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -32,6 +33,8 @@ type replica struct {
 
 	files *sqlitedb.Store
 	fleet *fleet.Fleet[*database]
+
+	abandoned sync.Map // its keys have the type *run
 }
 
 // Main is the body of a program's main function. It parses the command line with the flags

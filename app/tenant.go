@@ -70,7 +70,10 @@ func (t *Tenant) transact(ctx context.Context, run func() error) error {
 	case t.pending.Load() > 0 && inTransaction():
 		return errNested
 	}
-	t.pending.Add(1)
+	if t.pending.Add(1); t.ended.Load() { // callJob has not seen this transaction
+		t.pending.Add(-1)
+		return errEnded
+	}
 	result := markTransaction(run)
 	if err := t.confirm(); err != nil {
 		return err

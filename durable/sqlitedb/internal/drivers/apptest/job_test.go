@@ -161,6 +161,31 @@ func TestJobThatIgnoresItsTimeoutIsCutOff(t *testing.T) {
 	})
 }
 
+func TestHungJobLeavesItsTenantUsable(t *testing.T) {
+	test(t, func(r *rig) {
+		var runs atomic.Int64
+		release := make(chan struct{})
+		hung := app.NewJob(r.App, "hung", time.Second, func(context.Context, *app.Tenant, int) error {
+			runs.Add(1)
+			<-release
+			return nil
+		})
+		r.start()
+		schedule := func(tx *sql.Tx) error { return hung.Schedule(tx, "", time.Now(), 0) }
+		r.ok(r.write(schedule))
+		for range 10 {
+			time.Sleep(35 * time.Second)
+			r.want("the error of a write", r.write(schedule), nil)
+		}
+		time.Sleep(time.Second)
+		r.want("runs", runs.Load(), 8)
+		r.want("the job's error names the cause", r.stored(`SELECT error LIKE '%earlier runs%' FROM _tenure_jobs`), 1)
+		close(release)
+		time.Sleep(10 * time.Second)
+		r.want("jobs after the runs have returned", r.stored(countJobs), 0)
+	})
+}
+
 func TestInterruptedAttemptIsAFailure(t *testing.T) {
 	test(t, func(r *rig) {
 		var seen journal
