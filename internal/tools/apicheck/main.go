@@ -1,7 +1,7 @@
 // Command apicheck compares a module's exported Go API with a recorded baseline.
 //
 //	apicheck record MODULE_DIR BASELINE
-//	apicheck check  MODULE_DIR BASELINE
+//	apicheck check  MODULE_DIR BASELINE...
 //
 // It differs from the apidiff command in two ways. It follows exported aliases into
 // internal packages, and its baselines contain no file paths.
@@ -33,16 +33,21 @@ const suffix = ".export"
 func main() {
 	log.SetFlags(0)
 	commands := map[string]func([]*types.Package, string) error{"record": record, "check": check}
-	if len(os.Args) != 4 || commands[os.Args[1]] == nil {
-		log.Fatal("usage: apicheck record|check MODULE_DIR BASELINE")
+	if len(os.Args) < 4 || commands[os.Args[1]] == nil {
+		log.Fatal("usage: apicheck record|check MODULE_DIR BASELINE...")
 	}
 	pkgs, err := load(os.Args[2])
-	if err == nil {
-		err = commands[os.Args[1]](pkgs, os.Args[3])
-	}
 	if err != nil {
 		log.Fatal(err)
 	}
+	status := 0
+	for _, baseline := range os.Args[3:] {
+		if err := commands[os.Args[1]](pkgs, baseline); err != nil {
+			log.Printf("%s:\n%v", baseline, err)
+			status = 1
+		}
+	}
+	os.Exit(status)
 }
 
 // load type-checks the declarations of the importable packages in dir.
