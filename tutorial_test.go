@@ -27,8 +27,6 @@ func TestTutorial(t *testing.T) {
 	for _, port := range []string{"7501", "7502", "7503", "8001", "8002", "8003", "8004"} {
 		page = strings.ReplaceAll(page, "127.0.0.1:"+port, freeport.For(t))
 	}
-	// The notes example runs this chaos test itself. Here it only has to build outside the checkout.
-	page = strings.Replace(page, "go test -v -run TestChaos", "go test -list TestChaos", 1)
 	blocks := make(map[string][]string)
 	for _, m := range regexp.MustCompile("(?s)```(sh|text)\n(.*?)```").FindAllStringSubmatch(page, -1) {
 		blocks[m[1]] = append(blocks[m[1]], m[2])
@@ -55,7 +53,7 @@ func TestTutorial(t *testing.T) {
 	t.Logf("%s", output)
 
 	rest := string(output)
-	for _, want := range append(blocks["text"], "\nTestChaos\n") {
+	for _, want := range append(blocks["text"], "verdict") {
 		var found bool
 		if _, rest, found = strings.Cut(rest, want); !found {
 			t.Fatalf("the output lacks %q", want)

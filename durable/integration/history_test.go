@@ -9,6 +9,7 @@ import (
 	"example.com/tenure/durable"
 	"example.com/tenure/durable/durabletest"
 	"example.com/tenure/durable/internal/scenario"
+	"example.com/tenure/internal/longtest"
 )
 
 func retaining(t *testing.T, b durable.Backend) durable.Backend {
@@ -17,6 +18,7 @@ func retaining(t *testing.T, b durable.Backend) durable.Backend {
 }
 
 func TestBackendsWithARetention(t *testing.T) {
+	longtest.Require(t)
 	for _, backend := range backends {
 		t.Run(backend.name, func(t *testing.T) {
 			t.Parallel()

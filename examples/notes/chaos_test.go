@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"flag"
 	"fmt"
 	"log"
 	"maps"
@@ -53,8 +54,9 @@ func (r relayed) Dial(ctx context.Context, addr string) (net.Conn, error) {
 // No acknowledged note is lost under kills, pauses and partitions. The short idle time
 // makes tenants close and reopen throughout. JEPSENLITE_DURATION=5m runs longer.
 func TestChaos(t *testing.T) {
-	if testing.Short() {
-		t.Skip("runs three processes for about 25 s")
+	selected := flag.Lookup("test.run").Value.String() != "" || os.Getenv("LONG_TESTS") == "1"
+	if !selected || testing.Short() {
+		t.Skip("a long test: pass -run TestChaos or set LONG_TESTS=1, and omit -short")
 	}
 	jepsenlite.Run(t, jepsenlite.Config{
 		Fleet: &notesFleet{jepsenlite.Processes{Command: command}},
