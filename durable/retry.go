@@ -8,6 +8,7 @@ import (
 	"iter"
 	"math/rand/v2"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -20,10 +21,15 @@ const (
 	retryWindow = 10 * time.Second
 	maxPause    = 250 * time.Millisecond
 
-	// The first attempt of a small call has a short deadline, so that a hung connection
-	// is replaced early. All others have the long one, so that a slow backend still works.
-	shortTimeout = 3 * time.Second
-	longTimeout  = 30 * time.Second
+	// A first attempt has an early deadline, so that a hung connection is replaced. All
+	// others have the long one, so that a slow backend still works.
+	shortTimeout  = 3 * time.Second // of a small call
+	mediumTimeout = 6 * time.Second // of a large call, unless the backend is slow
+	longTimeout   = 30 * time.Second
+
+	// A backend is slow for slowPeriod after an attempt has taken mediumTimeout. Cutting off
+	// every large transfer would waste its bandwidth.
+	slowPeriod = time.Minute
 )
 
 // A retryingBackend gives every call a deadline, repeats the idempotent ones after a
@@ -32,6 +38,7 @@ type retryingBackend struct {
 	inner     Backend
 	shortcuts contract.Shortcuts
 	stats     stats
+	lastSlow  atomic.Pointer[time.Time]
 }
 
 func withRetries(inner Backend) *retryingBackend {
@@ -76,6 +83,10 @@ func (b *retryingBackend) attempt(ctx context.Context, op operation, timeout tim
 	if !isResult(err) && cancelled && ctx.Err() == nil {
 		err = timeoutError(timeout, err)
 	}
+	if time.Since(start) >= mediumTimeout {
+		now := time.Now()
+		b.lastSlow.Store(&now)
+	}
 	b.stats.operations[op].observe(ctx, start, err)
 	return err
 }
@@ -89,6 +100,9 @@ func timeoutError(timeout time.Duration, cause error) error {
 // one fail after one attempt instead of piling up.
 func (b *retryingBackend) retry(ctx context.Context, op operation, timeout time.Duration, call func(context.Context) error) error {
 	start := time.Now()
+	if slow := b.lastSlow.Load(); timeout == longTimeout && (slow == nil || start.Sub(*slow) >= slowPeriod) {
+		timeout = mediumTimeout
+	}
 	for n := 0; ; n, timeout = n+1, longTimeout {
 		err := b.attempt(ctx, op, timeout, call)
 		if isResult(err) {
@@ -97,6 +111,8 @@ func (b *retryingBackend) retry(ctx context.Context, op operation, timeout time.
 		since := b.stats.operations[op].failingSince(start)
 		if n == 0 && op != opPut && timeout == longTimeout && !since.Before(start) {
 			since = time.Now() // one hung read or deletion outlasts the window, but is no outage
+		} else if timeout == mediumTimeout && time.Since(start) >= timeout {
+			since = start // the backend may only be slow
 		}
 		if err := backOff(ctx, n, since, err); err != nil {
 			return err

@@ -203,3 +203,33 @@ func TestFullDiskIsNotRetried(t *testing.T) {
 		wantError(t, store.Status().Err, syscall.ENOSPC) // successful reads do not hide it
 	})
 }
+
+// A failover drops the connections of running writes too, and no idle one may reveal that.
+func TestHungLargeWriteIsRepeatedEarly(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newRemote()
+		log, _ := open(t, b, 1)
+		// write appends a large record, whose attempts take the given times.
+		write := func(limit time.Duration, attempts ...time.Duration) {
+			t.Helper()
+			b.inject(func(ctx context.Context, name string, call func() error) error {
+				if strings.HasPrefix(name, "Put") && len(attempts) > 0 {
+					err := wait(ctx, attempts[0])
+					if attempts = attempts[1:]; err != nil {
+						return err
+					}
+				}
+				return call()
+			})
+			ctx, cancel := context.WithTimeout(t.Context(), limit)
+			defer cancel()
+			must(t, errorOf(log.Append(ctx, make([]byte, 100<<10))))
+		}
+		write(10*time.Second, time.Hour)
+		for range 5 { // a backend that stays slow loses no further attempt
+			write(26*time.Second, 25*time.Second, time.Hour)
+		}
+		time.Sleep(time.Minute)
+		write(10*time.Second, time.Hour)
+	})
+}
