@@ -23,7 +23,7 @@ var dataVerb = verb{
 	summary: "list, export, verify, copy or restore the tenant data in a store",
 	help: `
 A STORE is a directory, postgres://USER@HOST/DATABASE or s3://BUCKET/PREFIX.
-URLs need a released binary. The first six actions do not contact the cluster.
+URLs need a released binary. The first seven actions do not contact the cluster.
 
   list                      each key's size, records since its snapshot, and epoch
   show [KEY]                the same for one key; without KEY, the store's identity
@@ -31,6 +31,7 @@ URLs need a released binary. The first six actions do not contact the cluster.
   export --all DIR          keep one SQLite file per tenant current; repeatable
   verify                    check every checksum, and name each damaged key
   copy FROM TO              copy or back up a store while the fleet runs; repeatable
+  sweep                     delete expired history now; a service does so daily
   retention [PERIOD|off]    show or set how long earlier states are kept, such as 30d
   restore KEY --at TIME     return one tenant to an earlier state
   restore --all --at TIME   the same for every tenant that has changed; repeatable
@@ -92,6 +93,7 @@ var dataActions = []dataAction{
 	{"export", "", []string{"KEY", "PATH"}, []string{"store", "at"}, (*dataCall).export},
 	{"verify", "", nil, []string{"store"}, (*dataCall).verify},
 	{"copy", "", []string{"FROM", "TO"}, nil, (*dataCall).copy},
+	{"sweep", "", nil, []string{"store"}, (*dataCall).sweep},
 	{"retention", "", []string{"[PERIOD]"}, []string{"store", "fleet"}, (*dataCall).retention},
 	{"restore", "all", nil, restoreManyFlags, (*dataCall).restoreMany},
 	{"restore", "tenants", nil, restoreManyFlags, (*dataCall).restoreMany},
@@ -108,7 +110,7 @@ func prepareData(c *call) action {
 	c.operand("ACTION", func(name string) error {
 		i := slices.IndexFunc(dataActions, func(a dataAction) bool { return a.name == name && (a.form == "" || d.asks(a.form)) })
 		if i < 0 {
-			return errors.New("must be list, show, export, verify, copy, retention, restore, import, adopt or wake") // the value may be a URL
+			return errors.New("must be list, show, export, verify, copy, sweep, retention, restore, import, adopt or wake") // the value may be a URL
 		}
 		chosen = dataActions[i]
 		return nil

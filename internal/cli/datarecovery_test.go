@@ -142,6 +142,22 @@ func instant() string {
 	return time.Now().Format(time.RFC3339Nano)
 }
 
+func TestSweepDeletesOnlyExpiredHistory(t *testing.T) {
+	s := newBookshop(t)
+	s.data(0, `30d`, "retention", "30d")
+	s.write("ann", "good")
+	before := instant()
+	s.write("ann", "bad")
+	_, notes := s.data(0, `restored ann`, "restore", "ann", "--at", before)
+	undo := slices.Insert(suggested(notes, "to undo this"), 1, "--dry-run")
+	s.data(0, `deleted the expired history`, "sweep")
+	s.data(0, `would restore ann`, undo...)
+	s.data(0, `the next sweep`, "retention", "1ns")
+	s.data(0, `deleted the expired history`, "sweep")
+	s.data(1, `not in the key's history`, undo...)
+	s.has("ann", "good")
+}
+
 func TestRetentionStartsEveryHistoryImmediately(t *testing.T) {
 	s := newBookshop(t)
 	s.write("asleep", "good")

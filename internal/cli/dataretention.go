@@ -87,6 +87,19 @@ func (d *dataCall) retention(ctx context.Context) (err error) {
 	return d.did(id, "retention: %s", describeRetention(id.Retention))
 }
 
+func (d *dataCall) sweep(ctx context.Context) error {
+	store, id, err := d.openUsed(ctx, *d.store)
+	if err != nil {
+		return err
+	}
+	_, stop := d.startProgress("sweeping")
+	err = store.Sweep(ctx)
+	if stop(); err != nil {
+		return err
+	}
+	return d.did(id, "deleted the expired history and the leftover objects")
+}
+
 // startHistories makes every tenant's history begin now, and not at its next Open. If the
 // retention is new, an owner records nothing even for a key that has had a history before.
 func (d *dataCall) startHistories(ctx context.Context, f storeFleet, store *durable.Store, isNew bool) error {
