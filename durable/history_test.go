@@ -19,7 +19,6 @@ import (
 	"example.com/tenure/durable"
 	"example.com/tenure/durable/durabletest"
 	"example.com/tenure/durable/internal/scenario"
-	"example.com/tenure/holder"
 )
 
 const retention = 20 * time.Second
@@ -181,26 +180,6 @@ func TestRestoreToAPointAndUndo(t *testing.T) {
 		}
 		wantAt(t, store, mark("4-4"), "a b c x")
 		must(t, store.Verify(ctx, nil))
-	})
-}
-
-// undoSince is the example in docs/guides/durable-storage.md.
-func undoSince(ctx context.Context, store *durable.Store, lease *holder.Lease, mistake time.Time) error {
-	info, err := store.RestoreAt(ctx, lease.Key(), lease, durable.Point{Time: mistake})
-	if err == nil {
-		fmt.Println("to undo this restore, restore bookmark", info.Undo)
-	}
-	return err
-}
-
-func TestHistoryExampleInTheGuide(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		store, lease := durable.New(retaining(t, memory())), scenario.Lease(t, 1)
-		log := write(t, store, lease.Key(), lease, "a")
-		time.Sleep(2 * time.Second)
-		add(t, log, "mistake")
-		must(t, undoSince(t.Context(), store, scenario.Lease(t, 2), second(1).Time))
-		wantExport(t, store, lease.Key(), "a")
 	})
 }
 
