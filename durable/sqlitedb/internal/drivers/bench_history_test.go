@@ -40,7 +40,9 @@ func benchmarkRetention(b *testing.B, megabytes, rows int) {
 	logs := durable.New(w.backend)
 	must(b, logs.SetRetention(ctx, nil, "", time.Hour))
 	with, _ := newTenant(b, w, megabytes)
-	without, _ := newTenant(b, newWorld(b), megabytes)
+	plain := newWorld(b)
+	plain.backend = historyCounter{plain.backend, history} // a wrapper disables the cheap check of the head
+	without, _ := newTenant(b, plain, megabytes)
 	var (
 		past          durable.Point
 		total, slower [2]float64 // of without and with
