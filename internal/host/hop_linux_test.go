@@ -3,6 +3,7 @@ package host
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"crypto/rand"
 	"io"
 	"net"
@@ -45,6 +46,7 @@ func TestOnlyACleanConnectionIsReused(t *testing.T) {
 	unfinished, _ := io.Pipe()
 	defer unfinished.Close()
 	for name, c := range map[string]struct {
+		method   string
 		response string
 		body     io.Reader
 		hangUp   bool
@@ -57,6 +59,7 @@ func TestOnlyACleanConnectionIsReused(t *testing.T) {
 		"unread response":    {response: "HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nok"},
 		"two responses":      {response: ok + ok},
 		"HTTP/1.0":           {response: strings.Replace(ok, "1.1", "1.0", 1)},
+		"HEAD":               {method: http.MethodHead, response: "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"},
 		"closed":             {response: ok, hangUp: true},
 	} {
 		via := &transport{socket: "@" + rand.Text(), keepAlive: true}
@@ -72,7 +75,7 @@ func TestOnlyACleanConnectionIsReused(t *testing.T) {
 			_, _ = io.WriteString(conn, c.response)
 			accepted <- conn
 		}()
-		request, _ := http.NewRequest(http.MethodPut, "/", c.body)
+		request, _ := http.NewRequest(cmp.Or(c.method, http.MethodPut), "/", c.body)
 		if c.body == unfinished {
 			request.ContentLength = -1
 		}
@@ -80,7 +83,7 @@ func TestOnlyACleanConnectionIsReused(t *testing.T) {
 		if err != nil {
 			t.Fatal(name, err)
 		}
-		if text, _ := io.ReadAll(io.LimitReader(r.Body, 2)); string(text) != "ok" {
+		if text, _ := io.ReadAll(io.LimitReader(r.Body, 2)); string(text) != "ok" && c.method != http.MethodHead {
 			t.Errorf("%s: got %q", name, text)
 		}
 		used := r.Body.(*responseBody).conn

@@ -120,7 +120,8 @@ func (t *transport) expire() {
 
 // roundTrip returns the response, whose body the caller must close. ctx also ends the body.
 func (t *transport) roundTrip(ctx context.Context, r *http.Request) (*http.Response, error) {
-	r.URL.Host, r.Close = "localhost", r.Close || !t.keepAlive
+	// After HEAD, a handler that streams may never end, and the next request would wait for it.
+	r.URL.Host, r.Close = "localhost", r.Close || !t.keepAlive || r.Method == http.MethodHead
 	streams := r.ContentLength < 0 || r.ContentLength > smallBody
 	if r.ContentLength > 0 && !streams {
 		body := make([]byte, r.ContentLength)
