@@ -18,8 +18,8 @@ export interface Host {
 /** An Exchange is a request or a job, whose response can ask the host to erase the tenant. */
 export type Exchange = { erase?: boolean; ended?: boolean };
 
-/** context follows a tenant's code into its promises and timers. */
-export const context = new AsyncLocalStorage<{ cell: Cell; request?: Exchange }>();
+/** context follows a tenant's code into its promises and timers. In admit, it has no cell. */
+export const context = new AsyncLocalStorage<{ cell?: Cell; request?: Exchange }>();
 
 let current: Host | undefined;
 

@@ -1,3 +1,5 @@
+import { inspect } from "node:util";
+
 /** An InvalidError refuses a value. Nothing has changed. */
 export class InvalidError extends Error {
   override name = "InvalidError";
@@ -22,7 +24,11 @@ export class CallError extends Error {
   }
 }
 
-export const messageOf = (error: unknown): string => (error instanceof Error ? error.message : String(error));
+/** messageOf accepts anything that code can throw. String fails for some objects. */
+export function messageOf(error: unknown): string {
+  const message = error instanceof Error ? error.message : error;
+  return typeof message === "string" ? message : inspect(message);
+}
 
 export const maxJSONBytes = 1 << 20;
 

@@ -35,7 +35,7 @@ export async function readBody(req: IncomingMessage, limit: number): Promise<Buf
 
 /**
  * send writes a response with the given headers of the protocol. It drops those that the response has,
- * which can come from another server. Each piece of the body waits for gate.
+ * which can come from another server. Each piece of the body, and its end, waits for gate.
  */
 export async function send(
   res: ServerResponse,
@@ -44,14 +44,18 @@ export async function send(
   gate?: () => unknown,
 ): Promise<void> {
   const fetched = response.type !== "default"; // fetch has decoded the body
+  const head = res.req.method === "HEAD";
   for (const [name, value] of response.headers) {
     const framing =
-      name === "transfer-encoding" || (fetched && (name === "content-length" || name === "content-encoding"));
+      name === "transfer-encoding" ||
+      (name === "content-length" && (fetched || !head)) || // a wrong one would run into another tenant's response
+      (name === "content-encoding" && fetched);
     if (!framing && !name.startsWith("tenure-")) res.appendHeader(name, value);
   }
   res.writeHead(response.status, orders);
   const { body } = response;
-  if (!body) return void res.end();
+  if (head) body?.cancel().catch(() => {}); // Node.js would discard it without backpressure, even an endless one
+  if (head || !body) return void res.end();
   // A body that is ready leaves with its headers, so that the host does not take it for a stream.
   res.cork();
   res.flushHeaders();
@@ -61,6 +65,7 @@ export async function send(
   res.once("close", cancel); // also while it waits for a piece
   await pipeline(async function* () {
     for (let piece; !(piece = await reader.read()).done; yield piece.value) await gate?.();
+    await gate?.();
     clearImmediate(flush);
   }, res);
 }

@@ -43,11 +43,12 @@ export function serve(Class: typeof Tenant): void {
   server.listen(TENURE_SOCKET);
 }
 
-/** containErrors reopens the tenant whose code has failed. An error of other code ends the process as usual. */
+/** containErrors reopens the tenant whose code has failed. Only an error of shared code ends the process. */
 function containErrors(): void {
   const contain = (error: unknown) => {
-    const cell = context.getStore()?.cell;
-    if (cell) return cell.fail(error);
+    const origin = context.getStore();
+    if (origin?.cell) return origin.cell.fail(error);
+    if (origin) return console.error("work that admit started has failed", error);
     console.error("exiting after an error outside any tenant", error);
     process.exit(1);
   };
@@ -81,10 +82,8 @@ class Server {
       case "hello":
         return send(res, status(204), { "Tenure-Protocol": "1", "Tenure-Features": "admit, call, create, keep-alive" });
       case "admit": {
-        const refusal = await this.Class.admit(
-          toRequest(req, { method: header(req, "method") }, header(req, "uri")),
-          name,
-        );
+        const request = toRequest(req, { method: header(req, "method") }, header(req, "uri"));
+        const refusal = await context.run({}, () => this.Class.admit(request, name));
         if (refusal === undefined) return send(res, status(204));
         if (!refusal?.headers) throw new TypeError("admit must return a Response or nothing");
         return send(res, refusal.status === 204 ? new Response(null, { headers: refusal.headers }) : refusal); // 204 would admit
@@ -169,7 +168,10 @@ class Server {
       ...(exchange.erase && { "Tenure-Then": "erase" }),
     };
     const known = cell.gate; // these headers report its jobs
-    await send(res, response, orders, () => cell.gate === known || cell.gate);
+    await send(res, response, orders, async () => {
+      if (cell.gate !== known) await cell.gate;
+      cell.signal.throwIfAborted();
+    });
   }
 
   async upgrade(req: IncomingMessage, res: ServerResponse, head: Buffer): Promise<void> {

@@ -11,6 +11,7 @@ const crashes: Record<string, () => unknown> = {
   timer: () => setTimeout(boom),
   rejection: () => void Promise.reject(new Error("boom")),
   microtask: () => queueMicrotask(boom),
+  object: () => void Promise.reject(Object.create(null)), // it has no toString
   tick: () => process.nextTick(boom),
 };
 
@@ -48,9 +49,16 @@ const router = new Hono<{ Bindings: User }>()
       stream.enqueue(Buffer.from("first"));
       await new Promise((resolve) => (c.env.resume = () => resolve(0)));
       void c.env.add({ text: "streamed", ms: 1e9 });
-      stream.enqueue(Buffer.from("second"));
+      if (c.req.query("end") === undefined) stream.enqueue(Buffer.from("second"));
+      else stream.close();
     };
     return new Response(new ReadableStream({ start, cancel: () => console.log("stream cancelled") }));
+  })
+  .post("/wrong-length", () => new Response("zoë", { headers: { "Content-Length": "3" } }))
+  .post("/farewell", (c) => {
+    const start = (stream: ReadableStreamDefaultController) =>
+      c.env.signal.addEventListener("abort", () => (stream.enqueue(Buffer.from("bye")), stream.close()));
+    return new Response(new ReadableStream({ start }));
   })
   .post("/bad-cancel", () => new Response(new ReadableStream({ cancel: () => void crashes.rejection!() })))
   .post("/poll", async (c) => {
@@ -74,6 +82,7 @@ class User extends Tenant {
 
   static async admit(request: Request, name: string) {
     if (request.headers.has("Intruder")) return new Response("who are you?", { status: 401 });
+    if (request.headers.has("Careless")) crashes.rejection!();
     if (request.method !== "PUT" || new URL(request.url).pathname.split("/").length > 2) return;
     await User.create(name);
     return new Response(null, { status: 204 });
@@ -89,6 +98,9 @@ class User extends Tenant {
   }
 
   fetch(request: Request): Response | Promise<Response> {
+    if (request.url.endsWith("/events"))
+      // Hono would drop the body after HEAD
+      return new Response(new ReadableStream({ cancel: () => console.log("events cancelled") }));
     return request.url.endsWith("/throw") ? boom() : router.fetch(request, this);
   }
 

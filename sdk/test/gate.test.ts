@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { existsSync, writeFileSync } from "node:fs";
 import { createServer, type IncomingMessage, request, type ServerResponse } from "node:http";
 import { join } from "node:path";
+import { text } from "node:stream/consumers";
 import { it, type TestContext } from "node:test";
 import { Bench, connect, fixture, until } from "./processes.js";
 
@@ -103,5 +104,39 @@ it("blames a stream's tenant for an error in cancel, and aborts its other reques
   (await send("POST", "/a/bad-cancel")).destroy();
   assert.equal((await withheld("/reopen")).req.headers["tenure-tenant"], "a");
   assert.equal((await poll).headers["tenure-then"], "reopen");
+  bench.passed = true;
+});
+
+it("holds the end of a stream, and sends no piece of a closed instance", async (t) => {
+  const { bench, send, withheld } = await start(t);
+  const stream = (await send("POST", "/a/stream?end")).resume();
+  await send("POST", "/a/resume");
+  const sync = await withheld("/sync");
+  assert(!stream.complete);
+  sync.writeHead(204).end();
+  await until(() => stream.complete);
+
+  const farewell = assert.rejects(text(await send("POST", "/a/farewell")), /aborted/);
+  await send("GET", "/a/throw");
+  await farewell;
+  bench.passed = true;
+});
+
+// The host uses the connection for other tenants once the response looks complete.
+it("ends a response where its headers say", async (t) => {
+  const { bench, app, send } = await start(t);
+  assert.equal(await text(await send("POST", "/a/wrong-length")), "zoë");
+  await send("HEAD", "/a/events");
+  await until(() => app.log.includes("events cancelled"));
+  bench.passed = true;
+});
+
+it("survives a rejection in admit, and one that is not an Error", async (t) => {
+  const { bench, app, send, control, withheld } = await start(t);
+  await control("admit", { "Tenure-Method": "GET", "Tenure-Uri": "/a", Careless: "1" });
+  await until(() => app.log.includes("boom"));
+  await send("POST", "/a/crash/object");
+  await withheld("/reopen");
+  assert.equal(app.child.exitCode, null);
   bench.passed = true;
 });
