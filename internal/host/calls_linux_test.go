@@ -15,6 +15,8 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"example.com/tenure/fleet"
 )
 
@@ -253,10 +255,12 @@ func TestAdmitRefusesBeforeTheWake(t *testing.T) {
 }
 
 func TestResponseDuringATransactionIsReported(t *testing.T) {
+	// SQLite takes the first kind of lock, and the host itself the second.
+	locks := map[string]int{"late": unix.F_SETLK, "excluded": unix.F_OFD_SETLK}
 	s := newSite(t, func(c call) int {
-		if c.control == "request" && c.owner == "late" {
+		if lock, ok := locks[c.owner]; ok && c.control == "request" {
 			index, err := os.OpenFile(databaseOf(c)+"-shm", os.O_RDWR, 0)
-			if err != nil || syscall.FcntlFlock(index.Fd(), syscall.F_SETLK, &syscall.Flock_t{Type: syscall.F_WRLCK, Start: 120, Len: 1}) != nil {
+			if err != nil || syscall.FcntlFlock(index.Fd(), lock, &syscall.Flock_t{Type: syscall.F_WRLCK, Start: 120, Len: 1}) != nil {
 				t.Error("cannot take SQLite's write lock")
 			}
 			t.Cleanup(func() { index.Close() })
@@ -265,6 +269,7 @@ func TestResponseDuringATransactionIsReported(t *testing.T) {
 	})
 	a := s.start("a")
 	a.expect("/notes/prompt", 204)
+	a.expect("/notes/excluded", 204) // a false warning would suppress the next one
 	a.expect("/notes/late", 204)
 	eventually(t, "the host warns", func() bool { return strings.Contains(a.output(), "acknowledged write: tenant=late") })
 }

@@ -28,5 +28,7 @@ func (t *tenant) respondedBeforeCommit() bool {
 	}
 	defer unix.Close(fd) // package sqlitedb's locks belong to its own descriptors, and survive this
 	lock := unix.Flock_t{Type: unix.F_RDLCK, Start: walWriteLock, Len: 1}
-	return unix.FcntlFlock(uintptr(fd), unix.F_OFD_GETLK, &lock) == nil && lock.Type != unix.F_UNLCK && t.running.Load() == 1
+	locked := unix.FcntlFlock(uintptr(fd), unix.F_OFD_GETLK, &lock) == nil && lock.Type != unix.F_UNLCK
+	// Package sqlitedb takes this lock too. Unlike SQLite's, its locks name no process.
+	return locked && lock.Pid != -1 && t.running.Load() == 1
 }
