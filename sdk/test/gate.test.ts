@@ -1,6 +1,6 @@
 // A scripted host withholds its responses to /sync, to show what waits for them.
 import assert from "node:assert/strict";
-import { existsSync, writeFileSync } from "node:fs";
+import { writeFileSync } from "node:fs";
 import { createServer, type IncomingMessage, request, type ServerResponse } from "node:http";
 import { join } from "node:path";
 import { text } from "node:stream/consumers";
@@ -18,7 +18,6 @@ async function start(t: TestContext) {
   const host = createServer((_, res) => calls.push(res)).listen(hostSocket);
   t.after(() => host.close().closeAllConnections());
   const app = bench.start(process.execPath, [fixture], { TENURE_SOCKET: socketPath, TENURE_HOST_SOCKET: hostSocket });
-  await until(() => existsSync(socketPath));
   const tenant = { "Tenure-Tenant": "a", "Tenure-Epoch": "1", "Tenure-Database": database };
   const send = (method: string, path: string, headers = {}) =>
     new Promise<IncomingMessage>((resolve, reject) => {
@@ -27,6 +26,7 @@ async function start(t: TestContext) {
         .end();
     });
   const control = (call: string, headers = {}) => send("POST", "/_tenure", { "Tenure-Control": call, ...headers });
+  await until(() => control("hello").catch(() => {}));
   writeFileSync(database, "");
   assert.equal((await control("open")).headers["tenure-alarm"], "none");
 
