@@ -30,6 +30,8 @@ type attempt[T any] struct {
 	erased    bool // Erase was called
 	eraseErr  error
 
+	endOpening func() // ends a move's hold on the opening key
+
 	// The lock guards the rest.
 	ctx        context.Context // nil in a batch
 	cancel     context.CancelFunc
@@ -38,6 +40,8 @@ type attempt[T any] struct {
 	arriving   bool                    // it counts toward Tenants.arriving
 	cancelOpen context.CancelCauseFunc // nil before the call of Open
 	admitted   *turn                   // a wake's, until Open returns
+	continues  bool                    // the goroutine of a finished stage will run next
+	next       pendingStage[T]
 	progress
 }
 
@@ -68,23 +72,46 @@ func (a *attempt[T]) abort() {
 // A stage is an effect of an attempt. It runs without the lock.
 type stage[T any] func(context.Context, *record[T], *attempt[T]) error
 
+// A pendingStage is a stage and the event that reports its success.
+type pendingStage[T any] struct {
+	run  stage[T]
+	done lifecycle.Kind
+}
+
 var errNotHandedOver = errors.New("the tenant's owner did not hand it over")
 
-// try runs a stage in its own goroutine, and reports its success as done. The caller
-// holds the lock.
+// try starts a stage, and reports its success as done. Consecutive stages share a goroutine,
+// because growing a new stack for each slows a large drain. The caller holds the lock.
 func (s *Tenants[T]) try(r *record[T], done lifecycle.Kind, run stage[T]) {
 	a := r.attempt
 	if a.ctx == nil {
 		a.ctx, a.cancel = context.WithTimeoutCause(s.Work.Life, s.MoveTime, errNotHandedOver)
 	}
-	ctx := a.ctx
-	s.Work.Go(func() { s.finish(r, done, run(ctx, r, a)) })
+	if a.next = (pendingStage[T]{run, done}); a.continues {
+		return
+	}
+	ctx, next := a.ctx, a.next
+	s.Work.Go(func() {
+		for next.run != nil {
+			err := next.run(ctx, r, a)
+			s.mu.Lock()
+			a.continues, a.next = true, pendingStage[T]{}
+			s.conclude(r, next.done, err)
+			a.continues, next = false, a.next
+			s.mu.Unlock()
+		}
+	})
 }
 
-// finish reports the result of an attempt's effect.
+// finish is conclude for a caller without the lock.
 func (s *Tenants[T]) finish(r *record[T], done lifecycle.Kind, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.conclude(r, done, err)
+}
+
+// conclude reports the result of an attempt's effect. The caller holds the lock.
+func (s *Tenants[T]) conclude(r *record[T], done lifecycle.Kind, err error) {
 	e := lifecycle.Event{Kind: done}
 	if a := r.attempt; err != nil {
 		a.err, e.Kind = err, lifecycle.Failed
@@ -102,6 +129,9 @@ func (s *Tenants[T]) endAttempt(r *record[T], last lifecycle.Tenant) {
 	a.abort()
 	a.admitted.end()
 	s.releaseTicket(a)
+	if a.endOpening != nil {
+		a.endOpening()
+	}
 	if a.arriving {
 		s.arriving--
 	}
@@ -218,13 +248,13 @@ func (s *Tenants[T]) warm(ctx context.Context, r *record[T], _ *attempt[T]) erro
 const arrivingPerTurn = 3
 
 // pace delays a move while too many others have not opened. The owner keeps serving.
-func (s *Tenants[T]) pace(ctx context.Context, _ *record[T], _ *attempt[T]) error {
+func (s *Tenants[T]) pace(ctx context.Context, _ *record[T], a *attempt[T]) error {
 	for ; ctx.Err() == nil; task.Sleep(ctx, watchDelay) {
 		s.mu.Lock()
 		free := s.arriving < arrivingPerTurn*s.MaxOpening
 		s.mu.Unlock()
 		if free {
-			context.AfterFunc(ctx, s.crashes.HoldOpening()) // now, so that its commit is not part of the pause
+			a.endOpening = s.crashes.HoldOpening() // now, so that its commit is not part of the pause
 			break
 		}
 	}

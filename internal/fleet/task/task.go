@@ -46,9 +46,10 @@ func (g *Group) ReleaseAll(leases []*holder.Lease) {
 	ctx, cancel := g.Finishing()
 	defer cancel()
 	var all sync.WaitGroup
-	for _, l := range leases {
+	for _, l := range leases[1:] {
 		all.Go(func() { _ = l.Release(ctx) }) // else it expires
 	}
+	_ = leases[0].Release(ctx)
 	all.Wait()
 }
 
