@@ -2,7 +2,6 @@ package fleet_test
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"slices"
 	"sync"
@@ -25,7 +24,6 @@ type crashSite struct {
 	in           string        // "Open", "Alarm" or "job"
 	after        time.Duration // how long that call runs before the crash
 	open, alarms time.Duration // how long the calls of healthy tenants take
-	backlog      bool          // every job crashes, and each has a new key
 
 	w        *world
 	armed    atomic.Bool
@@ -82,9 +80,6 @@ func (s *crashSite) configure(c *fleet.Config[*book]) {
 			job := func(key, call string) alarm.Job {
 				return alarm.Job{Name: "mail", Key: key, Done: func(error) {}, Run: func(ctx context.Context) error { return run(ctx, call, b.tenant, 0) }}
 			}
-			if s.backlog {
-				return errors.Join(alarm.StartJob(ctx, job(rand.Text(), "job")), alarm.StartJob(ctx, job(rand.Text(), "job")))
-			}
 			return errors.Join(alarm.StartJob(ctx, job("good", "")), alarm.StartJob(ctx, job("bad", "job")))
 		}
 		if err := run(ctx, "Alarm", b.tenant, s.alarms); err != nil {
@@ -107,7 +102,6 @@ func TestQuarantineFindsOnlyTheCulprit(t *testing.T) {
 		"healthy opens take longer":   {replicas: 1, listed: true, in: "Open", after: 7 * time.Second, open: 10 * time.Second},
 		"slow opens and a fast Alarm": {replicas: 1, listed: true, in: "Alarm", open: 8 * time.Second},
 		"job":                         {replicas: 3, in: "job", after: time.Second},
-		"every job of a backlog":      {replicas: 3, in: "job", after: time.Second, backlog: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if name != "Alarm" {

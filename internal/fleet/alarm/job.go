@@ -34,12 +34,10 @@ func StartJob(ctx context.Context, job Job) error {
 	}
 	s, open := t.s, t.untilClose()
 	release := s.Keep(t.tenant)
-	// With trials only by name, healthy jobs would clear a crashing one. With trials only
-	// by key, each job of a crashing backlog would start the count again.
-	call, group := shortHash(job.Name+"\x00"+job.Key), shortHash(job.Name)
+	call := fmt.Sprintf("%.6x", sha256.Sum256([]byte(job.Name+"\x00"+job.Key)))
 	s.Work.Go(func() {
 		defer release()
-		job.Done(s.request(open, t.tenant, "job "+job.Name, call, group, func(ctx context.Context, beginTrial func() error) error {
+		job.Done(s.request(open, t.tenant, "job "+job.Name, call, func(ctx context.Context, beginTrial func() error) error {
 			if err := open.Err(); err != nil {
 				return err // this request has entered a later tenure
 			}
@@ -55,8 +53,6 @@ func StartJob(ctx context.Context, job Job) error {
 	})
 	return nil
 }
-
-func shortHash(text string) string { return fmt.Sprintf("%.6x", sha256.Sum256([]byte(text))) }
 
 // ReportJobs lists a tenant as a problem of kind "job" with that cause, until it is called
 // with nil or the tenant has left this replica. ctx must be that of a NextAlarm call.

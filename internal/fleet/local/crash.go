@@ -32,25 +32,9 @@ func (s *Tenants[T]) evidence(tenant, call string) state.Evidence {
 // BeginAlarm writes the crash evidence of an Alarm call or a job. A suspect first waits for
 // the length of a probation. Meanwhile the replicas that it has crashed restart, or a tenant
 // that crashes after its Open does so without implicating this one.
-//
-// A job belongs to a group, which has trials too. It waits only once, for the more suspect
-// of the two, because a second wait would be for its own turn.
-func (s *Tenants[T]) BeginAlarm(ctx context.Context, name, call, group string) (done func(passed bool), err error) {
-	first, second := call, group
-	if group != "" && s.evidence(name, group).Trials.Crashes > s.evidence(name, call).Trials.Crashes {
-		first, second = group, call
-	}
-	endFirst, err := s.crashes.BeginCall(ctx, name, first, func(wait func()) {
+func (s *Tenants[T]) BeginAlarm(ctx context.Context, name, call string) (done func(passed bool), err error) {
+	return s.crashes.BeginCall(ctx, name, call, func(wait func()) {
 		task.Sleep(ctx, s.crashes.ProbationTime())
 		wait()
 	})
-	if err != nil || second == "" {
-		return endFirst, err
-	}
-	endSecond, err := s.crashes.BeginCall(ctx, name, second, func(func()) {})
-	if err != nil {
-		endFirst(false)
-		return nil, err
-	}
-	return func(passed bool) { endSecond(passed); endFirst(passed) }, nil
 }
