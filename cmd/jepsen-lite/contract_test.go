@@ -121,6 +121,7 @@ func TestContract(t *testing.T) {
 		"list list --model later --delay 1m": {"before the delay of 1m0s had passed"},
 
 		"list list --read=":                    nil,
+		"list list --runs 2":                   nil,
 		"existing existing":                    nil, // a new key cannot be read
 		"list count --model counter":           nil,
 		"list last --model register":           nil,

@@ -11,6 +11,7 @@ import (
 	"os/exec"
 	"os/signal"
 	"path/filepath"
+	"regexp"
 	"runtime"
 	"strconv"
 	"strings"
@@ -125,7 +126,10 @@ func (s *soak) one(ctx context.Context, n uint64) {
 	}
 }
 
-func (s *soak) tell(n uint64, p *plan.Plan, verdict check.Verdict, err error, told io.WriterTo, took time.Duration) {
+// validSummary captures the lines that say what a valid run has not tested.
+var validSummary = regexp.MustCompile(`(?m)^VALID: .*\n((?:  .*\n)*)`)
+
+func (s *soak) tell(n uint64, p *plan.Plan, verdict check.Verdict, err error, told *bytes.Buffer, took time.Duration) {
 	if err != nil {
 		s.failed++
 		if exit := new(exec.ExitError); errors.As(err, &exit) && exit.ExitCode() == exitUsage {
@@ -142,6 +146,9 @@ func (s *soak) tell(n uint64, p *plan.Plan, verdict check.Verdict, err error, to
 	}
 	if p.Arena == plan.Fleet {
 		fmt.Fprintf(s.env.stdout, "run %d: %s in %v\n", n, verdict, took.Round(time.Millisecond))
+		if m := validSummary.FindSubmatch(told.Bytes()); m != nil {
+			fmt.Fprintf(s.env.stdout, "%s", m[1])
+		}
 		return
 	}
 	fmt.Fprintf(s.env.stdout, "run %d: %s: %v in %v, %d nodes, %d replicas, %d keys, %d faults of %v\n", n, verdict,
