@@ -43,10 +43,12 @@ func (a *Arena) noteUntested(p *plan.Plan) {
 	if !a.lists {
 		a.untested("lost writes: there is no read. Use --read or implement Read")
 	}
-	if a.cfg.Model == history.ModelRegister {
+	switch {
+	case a.cfg.Model == history.ModelRegister:
 		a.untested("a missing epoch check in the store: in a register, an old owner's late write looks like a slow request. Use the model set or counter")
-	}
-	if a.cfg.Model == history.ModelLater && a.cfg.Delay == 0 {
+	case a.cfg.Model == history.ModelCounter:
+		a.untested("a write that is applied twice: in a counter, any write with an unknown outcome explains it. Use the model set")
+	case a.cfg.Model == history.ModelLater && a.cfg.Delay == 0:
 		a.untested("work that runs early: there is no delay. Use --delay or Config.Delay")
 	}
 	missing := make(map[string][]string) // by reason
@@ -55,7 +57,7 @@ func (a *Arena) noteUntested(p *plan.Plan) {
 		if why == "" && !slices.Contains(a.kinds, kind) {
 			why = "not selected by --faults or Config.Faults"
 		} else if why == "" && !slices.Contains(p.Needs(), kind) {
-			why = "not in this seed's plan. Other seeds select other faults: use --runs"
+			why = "not among this seed's random faults. Other seeds select others: use --runs"
 		}
 		missing[why] = append(missing[why], kind)
 	}
@@ -74,7 +76,11 @@ func (a *Arena) noteUntested(p *plan.Plan) {
 	for _, why := range slices.Sorted(maps.Keys(missing)) {
 		a.untested("faults %s: %s", strings.Join(missing[why], ", "), why)
 	}
-	for _, name := range slices.Sorted(maps.Keys(a.cfg.Relays)) {
+	relays := slices.Sorted(maps.Keys(a.cfg.Relays))
+	if !slices.ContainsFunc(relays, func(name string) bool { return name != plan.ClusterRelay }) {
+		a.untested("broken connections to a store, which reveal unsafe retries. If the store is a server, put it behind --relay or Config.Relays")
+	}
+	for _, name := range relays {
 		if !slices.ContainsFunc(a.replicas, func(r Replica) bool { return a.relays.Dialed(r.Name, name) }) {
 			a.untested("network faults on the way to %s: no replica has dialed its relay. Use {relay:%[1]s} or Replica.Relays", name)
 		}
