@@ -221,6 +221,8 @@ func (t *trial) compare(ctx context.Context) error {
 			return nil
 		case err != nil && t.readable && t.cfg.Model != history.ModelLater && time.Since(start) > time.Second:
 			return nil // the request is right, and the checkers evaluate the outage
+		case err != nil && t.readable:
+			return errors.New(err.Error()) // no rejection, because the same request has succeeded
 		case err != nil:
 			return err
 		case !t.wasEmpty && t.hasMore(found) && (len(found) > 1 || t.cfg.Model == history.ModelCounter): // one number suggests another model

@@ -1,0 +1,38 @@
+package fleet
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"example.com/tenure/jepsen-lite/history"
+)
+
+// An ownerOnly service runs work 1 when it is due. Replicas other than r1 reject reads.
+type ownerOnly struct {
+	Adapter
+	due time.Time
+}
+
+func (s ownerOnly) Read(_ context.Context, r Replica, _ string) (Values, error) {
+	switch {
+	case r.Name != "r1":
+		return Values{}, ErrRejected
+	case time.Now().Before(s.due):
+		return Values{}, nil
+	}
+	return Values{Values: []uint64{1}}, nil
+}
+
+func TestOtherReplicasMayRejectReadsWhileWorkIsPending(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const delay = 2 * rejectionTime
+		arena := &Arena{rec: newRecorder(), replicas: []Replica{{Name: "r1"}, {Name: "r2"}}}
+		arena.cfg = Config{Adapter: ownerOnly{due: time.Now().Add(delay)}, Model: history.ModelLater, Delay: delay, Timeout: time.Second}
+		key := &trial{Arena: arena, key: "k1", through: arena.replicas[0], sent: []uint64{1}, acknowledged: []uint64{1}}
+		if err := key.compare(t.Context()); err != nil {
+			t.Error(err)
+		}
+	})
+}
