@@ -20,6 +20,7 @@ type evidence struct {
 	mu        sync.Mutex
 	exchanges map[[2]string]func() string // describes the latest of each flag and key
 	written   map[string]bool             // the keys with an acknowledged write
+	owned     map[string]bool             // the keys with an acknowledged write or a reported epoch
 	reported  jepsenlite.Ack              // has each field that some response had
 }
 
@@ -27,17 +28,18 @@ func (e *evidence) note(flag, key string, exchange func() string, ack jepsenlite
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.exchanges == nil {
-		e.exchanges, e.written = make(map[[2]string]func() string), make(map[string]bool)
+		e.exchanges, e.written, e.owned = make(map[[2]string]func() string), make(map[string]bool), make(map[string]bool)
 	}
 	e.exchanges[[2]string{flag, key}] = exchange
 	e.written[key] = e.written[key] || succeeded && flag == "--write"
+	e.owned[key] = e.owned[key] || e.written[key] || ack.Epoch != 0
 	e.reported = jepsenlite.Ack{Epoch: max(e.reported.Epoch, ack.Epoch), Owner: max(e.reported.Owner, ack.Owner)}
 }
 
-func (e *evidence) state(key string) (written bool, reported jepsenlite.Ack) {
+func (e *evidence) state(key string) (written, owned bool, reported jepsenlite.Ack) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return e.written[key], e.reported
+	return e.written[key], e.owned[key], e.reported
 }
 
 // A shownError is an error with further lines, which are already escaped.
@@ -90,7 +92,12 @@ func (c *httpClient) describe(req *http.Request, sent string, res *http.Response
 
 // isRejection reports whether a status says that repeating the request is futile. The
 // exceptions are how services refuse a key that another replica owns, or shed load.
-func isRejection(status int) bool {
+// A handler that fails on a request causes 500 or no response (status 0). So can a service
+// that is starting, so these count only once the key has had an owner.
+func isRejection(status int, owned bool) bool {
+	if status == 0 || status == http.StatusInternalServerError {
+		return owned
+	}
 	transient := []int{http.StatusRequestTimeout, http.StatusConflict, http.StatusMisdirectedRequest, http.StatusLocked, http.StatusTooEarly, http.StatusTooManyRequests}
 	return status/100 == 4 && !slices.Contains(transient, status) || status == http.StatusNotImplemented
 }

@@ -50,6 +50,10 @@ func (s *shop) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case view == "private" && r.Header.Get("Authorization") != "Bearer "+shopToken:
 		http.Error(w, "bad token "+r.Header.Get("Authorization"), http.StatusUnauthorized)
+	case view == "exception":
+		http.Error(w, "KeyError", http.StatusInternalServerError)
+	case view == "panic":
+		panic(http.ErrAbortHandler)
 	case view == "signup" && s.accounts[string(body)]:
 		w.WriteHeader(http.StatusConflict)
 	case view == "signup":
@@ -105,6 +109,8 @@ func TestContract(t *testing.T) {
 	for args, wants := range map[string][]string{
 		"typo list":                          {"had its write rejected", "> POST http://", "< 404 Not Found", "< no such page", "waiting for the first write"},
 		"list typo":                          {"had its read rejected", "> GET http://", "< no such page"},
+		"exception list":                     {"had its write rejected", "< KeyError"},
+		"list panic":                         {"had its read rejected", "> GET http://"},
 		"private private":                    {"< 401 Unauthorized"},
 		"list list --setup URL/typo":         {"last --setup:\n  > POST http://"},
 		"list list --epoch Tenur-Epoch":      {"no response has an epoch in --epoch Tenur-Epoch", "< Tenure-Epoch: 7"},

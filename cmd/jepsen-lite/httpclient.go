@@ -96,7 +96,7 @@ func (c *httpClient) call(ctx context.Context, e endpoint, r jepsenlite.Replica,
 	if err != nil {
 		return found, 0, err
 	}
-	written, _ := c.evidence.state(key)
+	written, owned, _ := c.evidence.state(key)
 	var body []byte
 	res, err := c.client.Do(req)
 	if err == nil {
@@ -112,9 +112,12 @@ func (c *httpClient) call(ctx context.Context, e endpoint, r jepsenlite.Replica,
 		return found, 0, fmt.Errorf("%w: %w", jepsenlite.ErrRefused, err)
 	case err != nil:
 	case status/100 != 2:
-		err = statusError{fmt.Sprintf("%s: %.200s", res.Status, c.conceal(string(bytes.TrimSpace(body)))), isRejection(status) && !c.patient}
+		err = fmt.Errorf("%s: %.200s", res.Status, c.conceal(string(bytes.TrimSpace(body))))
 	case e != c.setup:
 		found, mismatch = c.interpret(e, res.Header, body)
+	}
+	if isRejection(status, owned) && !c.patient {
+		err = rejection{err}
 	}
 	c.evidence.note(e.flag, key, func() string { return c.describe(req, sent, res, body, err) }, found.Ack, err == nil)
 	// Any response may stand for a key that was never written.
@@ -131,14 +134,10 @@ func (c *httpClient) call(ctx context.Context, e endpoint, r jepsenlite.Replica,
 	return found, status, mismatch
 }
 
-// A statusError is a response with a status other than 2xx.
-type statusError struct {
-	text     string
-	rejected bool
-}
+// A rejection matches [jepsenlite.ErrRejected], and keeps the text of its cause.
+type rejection struct{ error }
 
-func (e statusError) Error() string        { return e.text }
-func (e statusError) Is(target error) bool { return e.rejected && target == jepsenlite.ErrRejected }
+func (rejection) Is(target error) bool { return target == jepsenlite.ErrRejected }
 
 func (c *httpClient) interpret(e endpoint, header http.Header, body []byte) (found jepsenlite.Values, err error) {
 	if len(body) > maxResponse {
@@ -160,7 +159,7 @@ func (c *httpClient) interpret(e endpoint, header http.Header, body []byte) (fou
 
 // missingField reports a flag that names a field which no response has had.
 func (c *httpClient) missingField() error {
-	switch _, reported := c.evidence.state(""); {
+	switch _, _, reported := c.evidence.state(""); {
 	case c.needsEpoch && reported.Epoch == 0:
 		return fmt.Errorf("no response has an epoch in --epoch %s", c.epoch)
 	case c.owner != "" && reported.Owner == "":
