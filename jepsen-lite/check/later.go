@@ -19,6 +19,9 @@ const earlyTolerance = 10 * time.Millisecond
 // requested. Work may run more than once, also because a fault has undone its result.
 func checkLater(h *history.History, f *Finding) {
 	byKey := h.ByKey()
+	slow := slices.ContainsFunc(h.Events, func(e history.Event) bool {
+		return e.F == history.NotAchieved && strings.HasPrefix(e.Msg, history.SlowScenarios)
+	})
 	for _, key := range keysOf(byKey) {
 		writes := make(map[uint64]*history.Op)
 		var reads, acknowledged []*history.Op
@@ -46,6 +49,10 @@ func checkLater(h *history.History, f *Finding) {
 			i := slices.IndexFunc(acknowledged, func(w *history.Op) bool {
 				return w.Return+h.Terms.Delay < overdue && !read.Complete.Values.Has(w.Invoke.Value)
 			})
+			if i >= 0 && slow && stalled(h, overdue, read.Call) > 0 {
+				decided = false // a service that was starved throughout the run has a backlog
+				break
+			}
 			if decided = true; i >= 0 {
 				w := acknowledged[i]
 				f.violate(Violation{

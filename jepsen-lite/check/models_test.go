@@ -34,6 +34,11 @@ func (c *clients) fault(from, to time.Duration, kind string) *clients {
 	return c.span(from, to, history.Event{Kind: history.Fault, F: kind}, history.Event{Kind: history.Heal})
 }
 
+func (c *clients) slowScenarios() *clients {
+	c.events = append(c.events, history.Event{T: 3 * time.Millisecond, Kind: history.Note, F: history.NotAchieved, Msg: history.SlowScenarios})
+	return c
+}
+
 // verdict returns the first rule that is broken, or else the verdict.
 func (c *clients) verdict(t *testing.T, model string) string {
 	t.Helper()
@@ -86,6 +91,9 @@ func TestModels(t *testing.T) {
 		"work that runs again":        {later, "valid", first().read(200, 201, 1).fault(300, 400, "kill-holder").read(500, 501).read(2000, 2001, 1)},
 		"work that a fault delays":    {later, "valid", first().fault(50, 1500, "kill-holder").read(2000, 2001).read(2600, 2601, 1)},
 		"work that a stall delays":    {later, "valid", first().fault(500, 1900, history.Stall).read(2000, 2001).read(4000, 4001, 1)},
+		"a starved service":           {later, "unknown", first().slowScenarios().fault(1500, 1550, history.Stall).read(2000, 2001)},
+		"lost work, slow takeovers":   {later, "R1", first().slowScenarios().read(2000, 2001)},
+		"lost work, a short stall":    {later, "R1", first().fault(1500, 1550, history.Stall).read(2000, 2001)},
 		"unknown work":                {later, "valid", first().write(3, 4, 2, unknown).read(2000, 2001, 1)},
 		"refused work":                {later, "W3", first().write(3, 4, 2, refused).read(2000, 2001, 1, 2)},
 		"no read that is late enough": {later, "unknown", first().read(500, 501)},

@@ -73,8 +73,8 @@ func (a *Arena) aim(ctx context.Context, p *plan.Plan) error {
 		a.untested("a missing epoch check in other stores: writes were held only on their way to %s. If that is not your store, put it behind --relay or Config.Relays", strings.Join(slices.Compact(m.lateAt), " and "))
 	}
 	if took := time.Since(start); planned > 0 && took > 2*planned && !stuck {
-		m.Record(history.Event{Kind: history.Note, F: history.NotAchieved, Msg: fmt.Sprintf(
-			"short races: the scenarios took %v instead of about %v, because takeovers were slow or the machine is overloaded", took.Round(time.Second), planned.Round(time.Second))})
+		m.Record(history.Event{Kind: history.Note, F: history.NotAchieved, Msg: history.SlowScenarios + fmt.Sprintf(
+			"the scenarios took %v instead of about %v, because takeovers were slow or the machine is overloaded", took.Round(time.Second), planned.Round(time.Second))})
 	}
 	return nil
 }

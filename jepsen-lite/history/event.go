@@ -104,6 +104,9 @@ const (
 	Untested    = "untested"     // Msg names a check or a scenario that the configuration leaves out, and what would enable it
 )
 
+// SlowScenarios starts the Msg of a [NotAchieved] note if the scenarios took over twice their planned time.
+const SlowScenarios = "short races: "
+
 // The models of a service's keys, which say what a [Put] does and what a [List] returns.
 const (
 	ModelSet      = "set"      // a write adds its value, and a read returns all values
