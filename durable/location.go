@@ -66,7 +66,7 @@ var mistakes = []struct {
 	{regexp.MustCompile(`\$[({]|(^|/)\$[a-zA-Z_]|\{\{|<[^/]+>|^%\w+%|^(null|None|undefined)$`), "an unresolved variable"},
 	{regexp.MustCompile("^[\"'`\\p{Pi}„]|[\"'`\\p{Pf}]$"), "quotes"},
 	{regexp.MustCompile(`^\pZ|\pZ$|\p{Cc}|[\x{FEFF}\x{200B}]`), "surrounding spaces or invisible characters"},
-	{regexp.MustCompile(`\s[#;]`), "a comment"},
+	{regexp.MustCompile(`\s[#;](\D|[^/]*$)`), "a comment"},
 	{regexp.MustCompile(`^-|^[\w-]*=|\s--`), "a flag or an assignment"},
 	{regexp.MustCompile(`(?i)^[^/]*(:\d+(/|$)|@[^/]*[./])|^(\d+(\.\d+){3}|[^/]+\.amazonaws\.com)(/|$)|^(postgres|postgresql|s3|https?|file);?//`), "an address that lacks its scheme"},
 }

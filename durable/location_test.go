@@ -57,7 +57,7 @@ func TestMistypedDirectoryOpensOnlyIfItHoldsAStore(t *testing.T) {
 		"variable":  {"$(DATABASE_URL)", "${DATABASE_URL}", "$STORE/notes", "data/$(POD)", "{{ .Values.store }}", "<no value>", "%STORE%", "null"},
 		"quotes":    {`"/srv/store"`, "'store'", "“/srv/store”", "`pwd`/store"},
 		"invisible": {"store\r", "store\n", " /srv/store", "store ", "store\u00a0", "\ufeff/srv/store"},
-		"comment":   {"store # shared"},
+		"comment":   {"store # shared", "store #2", "store #was /srv/store"},
 		"flag":      {"--log-json", "-", "TENURE_STORE=/srv/store", "=/srv/store", "store --verbose"},
 		"scheme":    {"10.0.0.5:5432/notes", "[::1]:5432/notes", "10.0.0.5/notes", "app@db/notes", "postgres//db/notes", "b.s3.amazonaws.com/notes"},
 	} {
@@ -81,7 +81,7 @@ func TestMistypedDirectoryOpensOnlyIfItHoldsAStore(t *testing.T) {
 func TestWarningsAboutLocations(t *testing.T) {
 	for location, warns := range map[string]bool{
 		"/srv/My files (copy 2)/é-井": false, "/srv/ann's/a=b": false, "data//store": false, "./10.0.0.5": false, "v1.2/store": false,
-		"postgres://app:$(x)'@db:5432/app?password={{": false, "postgres://10.0.0.5": false,
+		"postgres://app:$(x)'@db:5432/app?password={{": false, "postgres://10.0.0.5": false, "/srv/project #2/store": false,
 		"postgres://db/$(NAME)": true, "postgres://db/app\n": true,
 	} {
 		if l, err := testSchemes.Open(t.Context(), location); err != nil || (l.Warning() != "") != warns {

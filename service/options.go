@@ -319,7 +319,7 @@ func (o *Options) resolveDirectories() (err error) {
 	if strings.Contains(o.Data, "://") {
 		return invalid("--data", o.Data, "a directory; pass a URL as --store")
 	}
-	if o.Store, err = input.Path("--store", cmp.Or(o.Store, filepath.Join(o.Data, "store"))); err != nil {
+	if o.Store, err = input.Path("--store", cmp.Or(o.Store, o.defaultStore())); err != nil {
 		return err
 	}
 	if _, err := os.Stat(o.nodeDir()); err == nil && o.nodeAddr() == "" {

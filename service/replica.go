@@ -110,7 +110,7 @@ func Start(ctx context.Context, name string, options *Options) (*Replica, error)
 		return nil, err
 	}
 	sqlitehook.FreeSpace(o.Data) // or the node could not start on a volume that the cache has filled
-	location, err := o.Schemes.Open(ctx, o.Store)
+	location, err := o.openStore(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("--store: %w", err)
 	}

@@ -40,9 +40,22 @@ func (r *Replica) awaitDependencies(ctx context.Context) error {
 	return nil
 }
 
+func (o *Options) defaultStore() string { return filepath.Join(o.Data, "store") }
+
+// openStore does not check the default for typing mistakes, because a data directory may have any name.
+func (o *Options) openStore(ctx context.Context) (*durable.Location, error) {
+	if o.Store == o.defaultStore() {
+		return &durable.Location{Backend: durable.Dir(o.Store)}, nil
+	}
+	return o.Schemes.Open(ctx, o.Store)
+}
+
+// storeName returns the store's location without its credentials.
+func (r *Replica) storeName() string { return cmp.Or(r.location.String(), r.options.Store) }
+
 // logStore names a directory by its absolute path, which shows whether it is on a volume.
 func (r *Replica) logStore() {
-	name := r.location.String()
+	name := r.storeName()
 	if path, err := filepath.Abs(name); err == nil && name == r.options.Store && !strings.Contains(name, "://") {
 		name = path
 	}
@@ -91,7 +104,7 @@ func (r *Replica) checkStore(ctx context.Context) error {
 		err = durable.Probe(ctx, r.location.Backend)
 	}
 	if err != nil {
-		return fmt.Errorf("--store %s: %w", r.location, err)
+		return fmt.Errorf("--store %s: %w", r.storeName(), err)
 	}
 	return nil
 }

@@ -30,7 +30,7 @@ func (r *Replica) watchBinding() {
 		}
 		ctx, cancel := context.WithTimeout(r.alive, storeTimeout)
 		if err := r.store.Bind(ctx, r.cluster, r.name); err != nil {
-			r.fail(fmt.Errorf("%w: --store %s: %w", errStoreChanged, r.location, err))
+			r.fail(fmt.Errorf("%w: --store %s: %w", errStoreChanged, r.storeName(), err))
 		}
 		cancel()
 	}

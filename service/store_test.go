@@ -167,3 +167,10 @@ func TestOneSweepPerDay(t *testing.T) {
 		}
 	})
 }
+
+func TestDefaultStoreOpensInAnyDataDirectory(t *testing.T) {
+	data := t.TempDir() + "/<draft> -- # $one"
+	p := newSite(t, 1).ready([]string{"r1"}, func(p *process) { p.options.Data, p.options.Store = data, "" })[0]
+	p.awaitLog(data + "/store")
+	must(t, p.stop())
+}
