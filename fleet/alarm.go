@@ -53,8 +53,8 @@ func newAlarms[T any](ctx context.Context, f *Fleet[T]) *alarm.Scheduler {
 		Mine:    func(tenant string) bool { return f.tenants.Responsible(tenant) },
 		Keep:    func(tenant string) func() { return f.tenants.Expect(tenant) },
 		Reopen:  func(tenant string, cause error) { f.tenants.Reopen(tenant, cause) },
-		Trial: func(ctx context.Context, tenant, call string) (func(bool), error) {
-			return f.tenants.BeginAlarm(ctx, tenant, call)
+		Trial: func(ctx context.Context, tenant, call string, first bool) (func(bool), error) {
+			return f.tenants.BeginAlarm(ctx, tenant, call, first)
 		},
 		Do: func(ctx context.Context, tenant, route string, work func(context.Context) error) error {
 			err := f.do(Background(ctx), &local.Query{Tenant: tenant, Route: route}, func(ctx context.Context, _ T) error { return work(ctx) })

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -14,6 +15,7 @@ import (
 	"example.com/tenure/holder"
 	"example.com/tenure/internal/fleet/alarm"
 	"example.com/tenure/internal/fleet/keyspace"
+	"example.com/tenure/internal/fleet/task"
 )
 
 // A crashSite is a fleet in which the tenant "culprit" kills its replica, which a supervisor
@@ -24,10 +26,12 @@ type crashSite struct {
 	in           string        // "Open", "Alarm" or "job"
 	after        time.Duration // how long that call runs before the crash
 	open, alarms time.Duration // how long the calls of healthy tenants take
+	backlog      int           // how many jobs crash, if more than one; they run in turn
 
 	w        *world
 	armed    atomic.Bool
 	crashes  atomic.Int32
+	jobs     atomic.Int32              // started from the backlog
 	crashed  atomic.Pointer[time.Time] // the latest crash
 	restarts sync.WaitGroup
 	due      sync.Map // of time.Time, by tenant
@@ -80,7 +84,8 @@ func (s *crashSite) configure(c *fleet.Config[*book]) {
 			job := func(key, call string) alarm.Job {
 				return alarm.Job{Name: "mail", Key: key, Done: func(error) {}, Run: func(ctx context.Context) error { return run(ctx, call, b.tenant, 0) }}
 			}
-			return errors.Join(alarm.StartJob(ctx, job("good", "")), alarm.StartJob(ctx, job("bad", "job")))
+			bad := strconv.Itoa(int(s.jobs.Add(1)) % max(s.backlog, 1))
+			return errors.Join(alarm.StartJob(ctx, job("good", "")), alarm.StartJob(ctx, job(bad, "job")))
 		}
 		if err := run(ctx, "Alarm", b.tenant, s.alarms); err != nil {
 			return err
@@ -102,6 +107,7 @@ func TestQuarantineFindsOnlyTheCulprit(t *testing.T) {
 		"healthy opens take longer":   {replicas: 1, listed: true, in: "Open", after: 7 * time.Second, open: 10 * time.Second},
 		"slow opens and a fast Alarm": {replicas: 1, listed: true, in: "Alarm", open: 8 * time.Second},
 		"job":                         {replicas: 3, in: "job", after: time.Second},
+		"backlog of jobs":             {replicas: 3, in: "job", after: time.Second, backlog: 8},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if name != "Alarm" {
@@ -202,6 +208,40 @@ func TestLongAlarmIsNotBlamedForACrashAfterOpen(t *testing.T) {
 		}
 		if q := w.quarantinedNames(); !slices.Equal(q, []string{"culprit"}) {
 			w.Errorf("quarantined %v", q)
+		}
+	})
+}
+
+// Each kill interrupts a job that never runs again, as if it had been cancelled or had just finished.
+func TestKillsDuringDifferentJobsDelayNoJob(t *testing.T) {
+	skipIfShort(t)
+	var longestDelay atomic.Int64
+	inWorld(t, 3, 1, func(w *world) {
+		w.hangs, w.change = true, func(c *fleet.Config[*book]) {
+			var due atomic.Int64
+			c.NextAlarm = func(context.Context, *book) (time.Time, error) { return time.UnixMilli(max(due.Load(), 1)), nil }
+			c.Alarm = func(ctx context.Context, _ *book) error {
+				start := time.Now()
+				due.Store(start.Add(time.Second).UnixMilli())
+				return alarm.StartJob(ctx, alarm.Job{Name: "mail", Key: start.String(), Done: func(error) {}, Run: func(ctx context.Context) error {
+					longestDelay.Store(max(longestDelay.Load(), int64(time.Since(start))))
+					task.Sleep(ctx, 2*time.Second)
+					return nil
+				}})
+			}
+		}
+	}, func(w *world, _ []*replica) {
+		for kills := 1; kills <= 6; kills++ {
+			w.crash(w.ownerOf(w.names[0]).name, 2*time.Second)
+			time.Sleep(30 * time.Second)
+			if q, delay := w.quarantinedNames(), time.Duration(longestDelay.Load()); len(q) > 0 || delay > 3*time.Second {
+				w.Fatalf("after %d kills, %v is quarantined, and a job has waited for %v", kills, q, delay)
+			}
+		}
+		trials := 0
+		w.must(keyspace.Each(w.Context(), w.store, "books/trial/", func(tenure.View) { trials++ }))
+		if trials < 5 {
+			w.Errorf("the kills left only %d trials", trials)
 		}
 	})
 }

@@ -35,9 +35,10 @@ func StartJob(ctx context.Context, job Job) error {
 	s, open := t.s, t.untilClose()
 	release := s.Keep(t.tenant)
 	call := fmt.Sprintf("%.6x", sha256.Sum256([]byte(job.Name+"\x00"+job.Key)))
+	first := !t.jobReturned.Load()
 	s.Work.Go(func() {
 		defer release()
-		job.Done(s.request(open, t.tenant, "job "+job.Name, call, func(ctx context.Context, beginTrial func() error) error {
+		job.Done(s.request(open, t.tenant, "job "+job.Name, call, first, func(ctx context.Context, beginTrial func() error) error {
 			if err := open.Err(); err != nil {
 				return err // this request has entered a later tenure
 			}
@@ -45,6 +46,7 @@ func StartJob(ctx context.Context, job Job) error {
 				return err
 			}
 			err := t.call(ctx, "job "+job.Name, job.Timeout, &s.Metrics.JobTime, job.Run)
+			t.jobReturned.Store(true)
 			if err != nil {
 				s.Metrics.JobFailures.Add(1)
 			}

@@ -13,6 +13,7 @@ import (
 	"example.com/tenure"
 	"example.com/tenure/internal/fleet/keys"
 	"example.com/tenure/internal/fleet/keyspace"
+	"example.com/tenure/internal/fleet/state"
 	"example.com/tenure/internal/fleet/stats"
 	"example.com/tenure/internal/fleet/task"
 )
@@ -53,7 +54,8 @@ type Config struct {
 	// Reopen closes a tenant, which then opens again.
 	Reopen func(tenant string, cause error)
 	// Trial writes the evidence that remains if a call crashes the process; see package crash.
-	Trial func(ctx context.Context, tenant, call string) (done func(passed bool), err error)
+	// first is true for a job that starts before any job of its tenure has returned.
+	Trial func(ctx context.Context, tenant, call string, first bool) (done func(passed bool), err error)
 
 	// The rest is called with the scheduler's lock held.
 
@@ -255,7 +257,7 @@ func (s *Scheduler) nextDue() (*entry, time.Duration) {
 func (s *Scheduler) run(ctx context.Context, e *entry, free func()) {
 	slow := time.AfterFunc(s.Work.Patience, free) // long work must not block other tenants
 	var release func()
-	err := s.request(ctx, e.tenant, "Alarm", "alarm", func(ctx context.Context, beginTrial func() error) error {
+	err := s.request(ctx, e.tenant, "Alarm", state.AlarmCall, false, func(ctx context.Context, beginTrial func() error) error {
 		s.mu.Lock()
 		t, retry := e.tenure, e.failures+e.repeats > 0
 		e.entered = true
@@ -282,13 +284,13 @@ func (s *Scheduler) run(ctx context.Context, e *entry, free func()) {
 // request runs work as a background request. Once work has called beginTrial, a crash
 // counts against the tenant's call until the request has ended. That includes Sync, because
 // work that is not durable would be repeated, and each repetition would clear the evidence.
-func (s *Scheduler) request(ctx context.Context, tenant, route, call string, work func(ctx context.Context, beginTrial func() error) error) error {
+func (s *Scheduler) request(ctx context.Context, tenant, route, call string, first bool, work func(ctx context.Context, beginTrial func() error) error) error {
 	endTrial, passed := func(bool) {}, false
 	defer func() { endTrial(passed) }()
 	return task.Guard(route+" or Sync", func() error {
 		return s.Do(ctx, tenant, route, func(ctx context.Context) error {
 			err := work(ctx, func() error {
-				done, err := s.Trial(ctx, tenant, call)
+				done, err := s.Trial(ctx, tenant, call, first)
 				if err == nil {
 					endTrial = done
 				}

@@ -47,6 +47,8 @@ type Tenure struct {
 	epoch  uint64
 	calls  Callbacks
 
+	jobReturned atomic.Bool
+
 	open       context.Context // see untilClose; the scheduler's lock guards it
 	cancelOpen context.CancelFunc
 	requested  atomic.Bool // a request has ended since the timer was set

@@ -57,18 +57,27 @@ type Pause func(wait func())
 
 // Begin is [Watch.BeginCall] for Warm.
 func (w *Watch) Begin(name string, pause Pause) (done func(ran bool), err error) {
-	return w.BeginCall(w.Leaving, name, "", pause)
+	return w.BeginCall(w.Leaving, name, "", false, pause)
 }
 
 // BeginCall writes the evidence that remains if the process dies before done is called.
 // Normally that is one key for all concurrent calls. After a crash each call gets a trial.
-func (w *Watch) BeginCall(ctx context.Context, name, call string, pause Pause) (done func(ran bool), err error) {
+//
+// A job continues the count of its tenant's other jobs if it is a suspect itself, or if it is
+// among the first of its tenure. Otherwise each job of a crashing backlog would start from zero.
+func (w *Watch) BeginCall(ctx context.Context, name, call string, first bool, pause Pause) (done func(ran bool), err error) {
 	e := w.Evidence(name, call)
 	if e.Quarantine != nil {
 		return nil, e.Quarantine
 	}
+	if e.Trials.Crashes == 0 && e.JobCrashes == 1 {
+		pause = func(func()) {} // any kill of a busy replica interrupts some job
+	}
+	if first || e.Trials.Crashes > 0 {
+		e.Trials.Crashes = max(e.Trials.Crashes, e.JobCrashes)
+	}
 	endOpening, endTrial := w.HoldOpening(), func(bool) {}
-	if e.Crashed || len(e.Trials.Keys) > 0 {
+	if e.Crashed || e.Trials.Crashes > 0 || len(e.Trials.Keys) > 0 {
 		if endTrial, err = w.trial(ctx, name, call, e.Trials, pause); err != nil {
 			endOpening()
 			return nil, err

@@ -32,8 +32,8 @@ func (s *Tenants[T]) evidence(tenant, call string) state.Evidence {
 // BeginAlarm writes the crash evidence of an Alarm call or a job. A suspect first waits for
 // the length of a probation. Meanwhile the replicas that it has crashed restart, or a tenant
 // that crashes after its Open does so without implicating this one.
-func (s *Tenants[T]) BeginAlarm(ctx context.Context, name, call string) (done func(passed bool), err error) {
-	return s.crashes.BeginCall(ctx, name, call, func(wait func()) {
+func (s *Tenants[T]) BeginAlarm(ctx context.Context, name, call string, first bool) (done func(passed bool), err error) {
+	return s.crashes.BeginCall(ctx, name, call, first, func(wait func()) {
 		task.Sleep(ctx, s.crashes.ProbationTime())
 		wait()
 	})

@@ -39,6 +39,11 @@ func TrialsOf(call string) int {
 	return QuarantineAfter + 1
 }
 
+// AlarmCall names Alarm in a trial key.
+const AlarmCall = "alarm"
+
+func isJob(call string) bool { return call != "" && call != AlarmCall }
+
 type trial struct {
 	tenure.Tenure
 	cohort
@@ -125,6 +130,7 @@ type Evidence struct {
 	Quarantine error     // nil unless the tenant is quarantined
 	Crashed    bool      // a replica has recently died during some tenant's call
 	Trials     Suspicion // of this call only
+	JobCrashes int       // for a job, the highest count of any of the tenant's jobs
 
 	// The rest is set for Open only.
 	Loop       bool // see [Table.crashLoop]
@@ -139,6 +145,8 @@ func (t *Table) Evidence(name, call string) Evidence {
 	if call == "" {
 		e.Loop = t.crashLoop()
 		e.Probations, e.Alone = t.failedProbations(name)
+	} else if isJob(call) {
+		e.JobCrashes = t.suspicion(name, isJob, true).Crashes
 	}
 	return e
 }
@@ -193,12 +201,13 @@ func (t *Table) suspicion(name string, counts func(call string) bool, overdue bo
 	return s
 }
 
-// deaths counts the dead replicas that have left a trial of a call. An operator's key stands
-// for the trials that it has replaced.
+// deaths counts the dead replicas that have left a trial of a call, or of any job if it is
+// one. An operator's key stands for the trials that it has replaced.
 func (t *Table) deaths(name, call string) (n int) {
 	var counted []string
 	for _, e := range t.trials[name] {
-		if e.call != call || t.peers[e.owner].Runs() || slices.Contains(counted, e.owner) {
+		same := e.call == call || isJob(e.call) && isJob(call)
+		if !same || t.peers[e.owner].Runs() || slices.Contains(counted, e.owner) {
 			continue
 		}
 		if counted, n = append(counted, e.owner), n+1; e.owner == Operator {
