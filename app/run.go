@@ -55,7 +55,7 @@ func (r *replica) callJob(ctx context.Context, d *database, name string, arg []b
 			return c.err
 		case <-time.After(cancelGrace):
 		}
-		if t.ended.Store(true); t.pending.Load() == 0 { // the database must not close during a transaction
+		if t.ended.Store(true); t.running.Load() == 0 { // the database must not close during a transaction
 			r.abandoned.Store(c, nil)
 			return fmt.Errorf("the run was abandoned, because it ignores its context: %w", context.Cause(ctx))
 		}

@@ -25,6 +25,7 @@ type Tenant struct {
 
 	db      *database
 	request context.Context // the fleet's, which user code cannot replace
+	running atomic.Int32    // transactions that have not returned
 	pending atomic.Int32    // transactions that may have seen something that is not durable
 	synced  atomic.Bool     // the store has confirmed the tenure during this request
 	ended   atomic.Bool
@@ -70,8 +71,10 @@ func (t *Tenant) transact(ctx context.Context, run func() error) error {
 	case t.pending.Load() > 0 && inTransaction():
 		return errNested
 	}
-	if t.pending.Add(1); t.ended.Load() { // callJob has not seen this transaction
-		t.pending.Add(-1)
+	t.pending.Add(1)
+	t.running.Add(1)
+	defer t.running.Add(-1)
+	if t.ended.Load() { // callJob has not seen this transaction
 		return errEnded
 	}
 	result := markTransaction(run)

@@ -165,8 +165,13 @@ func TestHungJobLeavesItsTenantUsable(t *testing.T) {
 	test(t, func(r *rig) {
 		var runs atomic.Int64
 		release := make(chan struct{})
-		hung := app.NewJob(r.App, "hung", time.Second, func(context.Context, *app.Tenant, int) error {
-			runs.Add(1)
+		hung := app.NewJob(r.App, "hung", time.Second, func(ctx context.Context, t *app.Tenant, _ int) error {
+			if runs.Add(1) == 2 { // this run hangs after a transaction that was never confirmed
+				func() {
+					defer func() { _ = recover() }()
+					_ = t.Write(ctx, func(*sql.Tx) error { panic("a bug") })
+				}()
+			}
 			<-release
 			return nil
 		})
