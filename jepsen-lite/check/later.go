@@ -35,7 +35,7 @@ func checkLater(h *history.History, f *Finding) {
 			}
 		}
 		var ran history.Set
-		decided := false
+		decided, starved := false, false
 		for _, read := range reads {
 			f.Looked++
 			for _, v := range read.Complete.Values.Without(ran, 1<<20) {
@@ -49,9 +49,9 @@ func checkLater(h *history.History, f *Finding) {
 			i := slices.IndexFunc(acknowledged, func(w *history.Op) bool {
 				return w.Return+h.Terms.Delay < overdue && !read.Complete.Values.Has(w.Invoke.Value)
 			})
-			if i >= 0 && slow && stalled(h, overdue, read.Call) > 0 {
-				decided = false // a service that was starved throughout the run has a backlog
-				break
+			if i >= 0 && (starved || slow && stalled(h, overdue, read.Call) > 0) {
+				decided, starved = false, true // a service that was starved throughout the run has a backlog
+				continue
 			}
 			if decided = true; i >= 0 {
 				w := acknowledged[i]

@@ -92,6 +92,7 @@ func TestModels(t *testing.T) {
 		"work that a fault delays":    {later, "valid", first().fault(50, 1500, "kill-holder").read(2000, 2001).read(2600, 2601, 1)},
 		"work that a stall delays":    {later, "valid", first().fault(500, 1900, history.Stall).read(2000, 2001).read(4000, 4001, 1)},
 		"a starved service":           {later, "unknown", first().slowScenarios().fault(1500, 1550, history.Stall).read(2000, 2001)},
+		"starved, then unknown work":  {later, "W3", first().slowScenarios().fault(1500, 1550, history.Stall).read(2000, 2001).read(2002, 2003, 99)},
 		"lost work, slow takeovers":   {later, "R1", first().slowScenarios().read(2000, 2001)},
 		"lost work, a short stall":    {later, "R1", first().fault(1500, 1550, history.Stall).read(2000, 2001)},
 		"unknown work":                {later, "valid", first().write(3, 4, 2, unknown).read(2000, 2001, 1)},
