@@ -15,6 +15,7 @@ import (
 	"example.com/tenure/holder"
 	"example.com/tenure/internal/fleet/alarm"
 	"example.com/tenure/internal/fleet/keyspace"
+	"example.com/tenure/internal/fleet/state"
 	"example.com/tenure/internal/fleet/task"
 )
 
@@ -242,6 +243,15 @@ func TestKillsDuringDifferentJobsDelayNoJob(t *testing.T) {
 		w.must(keyspace.Each(w.Context(), w.store, "books/trial/", func(tenure.View) { trials++ }))
 		if trials < 5 {
 			w.Errorf("the kills left only %d trials", trials)
+		}
+
+		// A second trial remains for a day if its job is cancelled.
+		orphan := state.CallTrial("books", "gone/1", w.names[0], "c0ffee", 2, time.Now())
+		time.Sleep(15 * time.Minute)
+		w.must(keyspace.Mark(w.Context(), w.store, "books", orphan))
+		w.ownerOf(w.names[0]).leave()
+		if time.Sleep(time.Minute); time.Duration(longestDelay.Load()) > 3*time.Second {
+			w.Errorf("an old trial has delayed a job by %v", time.Duration(longestDelay.Load()))
 		}
 	})
 }

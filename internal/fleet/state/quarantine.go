@@ -28,6 +28,8 @@ const (
 	maxQuarantine   = 6 * time.Hour
 	// staleAfter is when any call of a tenant clears a failed trial, whose own call may never recur.
 	staleAfter = 4 * maxQuarantine
+	// sharedFor is how long after a possible quarantine a job's failed trial counts for other jobs.
+	sharedFor = 10 * time.Minute
 )
 
 // TrialsOf returns how many failed trials of a call quarantine a tenant. An Alarm or a job
@@ -146,7 +148,9 @@ func (t *Table) Evidence(name, call string) Evidence {
 		e.Loop = t.crashLoop()
 		e.Probations, e.Alone = t.failedProbations(name)
 	} else if isJob(call) {
-		e.JobCrashes = t.suspicion(name, isJob, true).Crashes
+		if jobs := t.suspicion(name, isJob, true); time.Since(jobs.retry) < sharedFor {
+			e.JobCrashes = jobs.Crashes
+		}
 	}
 	return e
 }
@@ -167,6 +171,8 @@ type Suspicion struct {
 	Call     string    // the call that has caused the quarantine
 	Released bool      // an operator has ended its quarantine
 	Keys     []tenure.Tenure
+
+	retry time.Time // what Until would be if every failed trial caused a quarantine
 }
 
 // Suspicion returns the evidence against a tenant.
@@ -194,6 +200,9 @@ func (t *Table) suspicion(name string, counts func(call string) bool, overdue bo
 			number = min(number, deaths) // an earlier replica was only paused or cut off
 		}
 		s.Crashes, s.Released = max(s.Crashes, number), s.Released || e.owner == Operator
+		if until.After(s.retry) {
+			s.retry = until
+		}
 		if number >= needed && t.suspects(e.cohort) == 1 && until.After(s.Until) {
 			s.Until, s.Call = until, e.call
 		}
