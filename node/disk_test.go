@@ -117,6 +117,7 @@ func (s *scarceSnapshots) List() ([]*raft.SnapshotMeta, error) {
 // A node whose disk fails, fills up or panics stops; its host goes on, and so does
 // the cluster.
 func TestBrokenDisk(t *testing.T) {
+	t.Parallel()
 	faults := map[string]struct {
 		fault func() error
 		err   string // part of what Err says
@@ -179,6 +180,7 @@ func testBrokenDisk(t *testing.T, onLeader bool, fault func() error, want string
 // A disk that hangs stops its node for as long as it hangs: the others go on
 // without it, and afterwards it serves again.
 func TestHungDisk(t *testing.T) {
+	t.Parallel()
 	for _, role := range []string{"leader", "follower"} {
 		t.Run(role, func(t *testing.T) {
 			t.Parallel()

@@ -414,6 +414,7 @@ func TestLivingLeaderStays(t *testing.T) {
 // Holder and leader die in one instant. Another replica owns the key within the
 // TTL plus the election, and never before the dead holder's fence.
 func TestFailoverTakesNoLeaseHostage(t *testing.T) {
+	t.Parallel()
 	plugs := map[string]*plug{"n1": newPlug(), "n2": newPlug(), "n3": newPlug()}
 	c := newClusterWith(t, 3, func(cfg *node.Config) { cfg.Network = plugs[cfg.ID] })
 	ctx := within(t, 60*time.Second)

@@ -35,6 +35,7 @@ func (s *site) waitsFor(host, reason string) {
 }
 
 func TestManualBootstrap(t *testing.T) {
+	t.Parallel()
 	all := []string{"n1", "n2", "n3"}
 	onSite(t, "one start without the volumes", func(s *site) {
 		s.startManual(all...)

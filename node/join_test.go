@@ -86,6 +86,7 @@ func (h *halfJoined) open(t *testing.T) *node.Node {
 // A node that was restarted in the middle of its join, as a nonvoter and with
 // the cluster's id on its disk, asks again, and gets its vote.
 func TestRestartedJoinerAsksAgain(t *testing.T) {
+	t.Parallel()
 	h := newHalfJoined(t)
 	h.joiner.Close()
 	close(h.disk.freed)
@@ -104,6 +105,7 @@ func TestRestartedJoinerAsksAgain(t *testing.T) {
 // A call ends with the node that it was made at, also one whose context has no
 // end, and that waits for something that doesn't come.
 func TestCallsEndWithTheNode(t *testing.T) {
+	t.Parallel()
 	h := newHalfJoined(t)
 	t.Cleanup(func() { close(h.disk.freed) })
 	joined := make(chan error, 1)

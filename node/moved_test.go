@@ -57,6 +57,7 @@ func (s *site) refuses(want error, hosts ...string) {
 }
 
 func TestStaleCopyNeverTakesPart(t *testing.T) {
+	t.Parallel()
 	moves(t)
 	onSite(t, "moved node is running", func(s *site) {
 		s.bootstrap("n1", "n2", "n3")

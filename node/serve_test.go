@@ -171,6 +171,7 @@ func TestAnotherNodesDataIsRefused(t *testing.T) {
 }
 
 func TestBusyPortAndBusyFolderAreRefused(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 1)
 	cfg := c.config("n1")
 	cfg.Dir = t.TempDir()
@@ -284,6 +285,7 @@ func TestLargeBatches(t *testing.T) {
 
 // The HTTP API is on the same port, and any node answers.
 func TestHTTPOnAnyNode(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3)
 	follower := c.others(c.leader())[0]
 	base := "http://" + follower.Addr()

@@ -307,6 +307,7 @@ func (a authority) writeEnded(dir, name string) {
 // The authority and all certificates are exchanged while a holder keeps 2,000
 // leases, and it loses none.
 func TestRotationLosesNoLease(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("waits in real time")
 	}

@@ -46,6 +46,7 @@ func (r *reminder) await(t *testing.T, times int) {
 
 // Nothing but the alarm wakes the tenant.
 func TestAcknowledgedAlarmIsNeitherLostNorEarly(t *testing.T) {
+	t.Parallel()
 	for name, fault := range map[string]func(*replica){
 		"sleep":              func(*replica) {},
 		"drain":              func(r *replica) { _ = r.process.Signal(syscall.SIGTERM) },

@@ -193,6 +193,7 @@ func TestBusyApplicationIsKilledOnlyIfHelloFails(t *testing.T) {
 }
 
 func TestFrozenHostSendsNoResponse(t *testing.T) {
+	t.Parallel()
 	for _, flag := range []string{"--no-database=false", "--no-database"} {
 		t.Run(flag, func(t *testing.T) {
 			p := newPause(t)
@@ -235,6 +236,7 @@ func TestUnreachableClusterClosesTenants(t *testing.T) {
 }
 
 func TestLifecycleCallWithoutResponseKills(t *testing.T) {
+	t.Parallel()
 	for _, control := range []string{"open", "close", "erase"} {
 		t.Run(control, func(t *testing.T) {
 			s := newSite(t, func(c call) int {

@@ -181,6 +181,7 @@ func TestLocalHopNeverRepeats(t *testing.T) {
 }
 
 func TestDisconnectedRequestStillRuns(t *testing.T) {
+	t.Parallel()
 	for _, responds := range []bool{true, false} {
 		t.Run(fmt.Sprint("responds=", responds), func(t *testing.T) {
 			p := newPause(t)
@@ -317,6 +318,7 @@ func TestDeletionRacesAMove(t *testing.T) {
 }
 
 func TestStreams(t *testing.T) {
+	t.Parallel()
 	for _, kind := range []string{"events", "websocket"} {
 		for _, end := range []string{"failed sync", "move", "disconnect"} {
 			t.Run(kind+"/"+end, func(t *testing.T) {
