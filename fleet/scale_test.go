@@ -41,7 +41,9 @@ func TestDrainPlansRarely(t *testing.T) {
 func TestDrainKeepsPaceWithOpen(t *testing.T) {
 	skipIfShort(t)
 	inWorld(t, 1, 500, asIs, func(w *world, all []*replica) {
+		w.mu.Lock()
 		w.openTime = time.Second
+		w.mu.Unlock()
 		w.join("r2")
 		time.Sleep(time.Second)
 		fewest := len(w.names)
@@ -58,7 +60,9 @@ func TestDrainKeepsPaceWithOpen(t *testing.T) {
 func TestLargeFailoverUsesFewGoroutines(t *testing.T) {
 	longtest.Require(t)
 	inWorld(t, 2, 12_000, asIs, func(w *world, all []*replica) {
+		w.mu.Lock()
 		w.openTime = time.Millisecond
+		w.mu.Unlock()
 		all[1].kill()
 		peak := 0
 		for range 102 {
