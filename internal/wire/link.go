@@ -35,6 +35,7 @@ type link struct {
 	reading   atomic.Bool // the reader is in Read
 	heard     atomic.Bool // something came since the last beat
 	silent    int         // beats in a row that heard nothing; the beat's own
+	pinged    bool        // at the last beat
 	beat      *time.Timer
 	onSilence func(time.Duration) // if set, called at each beat with the current length of the silence
 }
@@ -183,7 +184,9 @@ func (l *link) onBeat() {
 	if l.onSilence != nil {
 		l.onSilence(silence)
 	}
-	if !heard {
+	// An end that can stall never skips two pings. On a slow path, a longer pause would return
+	// as a silence one round trip later.
+	if l.pinged = !heard || l.onSilence != nil && !l.pinged; l.pinged {
 		l.send(frame{kind: kindPing})
 	}
 	l.mu.Lock()

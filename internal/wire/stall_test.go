@@ -3,6 +3,7 @@ package wire
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -48,6 +49,33 @@ func TestStall(t *testing.T) {
 			if c.Err() != nil {
 				t.Fatalf("%s: the connection ended: %v", step.name, c.Err())
 			}
+		}
+	})
+}
+
+// On a slow path, a pause in the pings would return as a silence one round trip later.
+func TestPingsContinueWhileThePeerIsHeard(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		near, far := wiretest.Pipe()
+		c := NewConn(near, Config{PingInterval: 500 * time.Millisecond, StallTimeout: 2 * time.Second})
+		defer c.Close()
+		var peer link
+		var pings atomic.Int32
+		peer.open(far, Config{})
+		defer peer.end(ErrClosed)
+		go peer.write()
+		go peer.readFrames(0, func(f frame) error {
+			if f.kind == kindPing {
+				pings.Add(1)
+			}
+			return nil
+		})
+		for range 100 {
+			peer.send(frame{kind: kindPong})
+			time.Sleep(100 * time.Millisecond)
+		}
+		if n := pings.Load(); n != 10 {
+			t.Errorf("got %d pings in 10 s, want one per second", n)
 		}
 	})
 }
