@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"strings"
 	"sync"
@@ -24,6 +23,7 @@ import (
 	"example.com/tenure/durable/internal/scenario"
 	"example.com/tenure/durable/sqlitedb"
 	"example.com/tenure/fleet"
+	"example.com/tenure/internal/freeport"
 	"example.com/tenure/node"
 	"example.com/tenure/service"
 )
@@ -38,14 +38,7 @@ type site struct {
 
 func newSite(t *testing.T) *site {
 	t.Parallel()
-	return &site{t: t, dir: t.TempDir(), peer: freeAddr(t)}
-}
-
-func freeAddr(t *testing.T) string {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	scenario.Must(t, err)
-	defer l.Close()
-	return l.Addr().String()
+	return &site{t: t, dir: t.TempDir(), peer: freeport.For(t)}
 }
 
 // backend passes the calls for tenant a through s.around.
@@ -78,7 +71,7 @@ func (s *site) run(id string, declare func(*app.App)) (r *rig, admin string) {
 	r = &rig{T: s.t, App: app.New("f", driver, itemTable), store: s.dir}
 	declare(r.App)
 	options := &service.Options{
-		ID: id, HTTP: "127.0.0.1:0", Admin: freeAddr(s.t), Peers: []node.Peer{{ID: "r1", Addr: s.peer}},
+		ID: id, HTTP: "127.0.0.1:0", Admin: freeport.For(s.t), Peers: []node.Peer{{ID: "r1", Addr: s.peer}},
 		Data: s.t.TempDir(), Store: "test://store", Logger: hclog.NewNullLogger(), TTL: 30 * time.Second,
 		Schemes: durable.Schemes{"test": func(context.Context, string) (durable.Backend, func() error, error) {
 			return backend{durable.Dir(s.dir), s}, func() error { return nil }, nil
