@@ -19,8 +19,10 @@ import (
 )
 
 const (
-	maxListed = 500                  // entries of the shared directory
-	stepTime  = 2 * time.Millisecond // for a pause to take effect, and between two pauses
+	maxListed  = 500                   // entries of the shared directory
+	stepTime   = 2 * time.Millisecond  // for a pause to take effect, and between two pauses
+	settleTime = 50 * time.Millisecond // for a replica that is not paused to finish a write
+	minPauses  = 100                   // about as many as an idle machine makes in half a second
 )
 
 // sqliteFile matches the files that SQLite writes under its lock. An owner that is paused
@@ -49,14 +51,28 @@ func listFiles(dir string) listing {
 	return files
 }
 
-// midWrite reports whether a file is new or was truncated, as during a write.
-func (idle listing) midWrite(now listing) bool {
-	for path, empty := range now {
-		if wasEmpty, existed := idle[path]; !existed || empty && !wasEmpty {
-			return true
-		}
+// unfinished returns the files that are new or were truncated, as during a write.
+func (idle listing) unfinished(dir string) listing {
+	files := listFiles(dir)
+	maps.DeleteFunc(files, func(path string, empty bool) bool {
+		wasEmpty, existed := idle[path]
+		return existed && (wasEmpty || !empty)
+	})
+	return files
+}
+
+// showsHeldWrite reports whether one file remains unfinished for settleTime. The replicas
+// that own other keys keep writing to the directory, but their files come and go.
+func (idle listing) showsHeldWrite(ctx context.Context, dir string) bool {
+	held := idle.unfinished(dir)
+	for end := time.Now().Add(settleTime); len(held) > 0 && time.Now().Before(end) && nemesis.Sleep(ctx, stepTime); {
+		now := idle.unfinished(dir)
+		maps.DeleteFunc(held, func(path string, _ bool) bool {
+			_, remains := now[path]
+			return !remains
+		})
 	}
-	return false
+	return len(held) > 0
 }
 
 // pauseMidWrite pauses the victim between a gate check and the write that follows it, which
@@ -87,16 +103,21 @@ func (t *attempt) pauseMidWrite(ctx context.Context, idle listing) (resume nemes
 	}), nil
 }
 
-// pauseAtNewFile pauses and resumes the victim for up to a quarter of the TTL. It leaves
-// it paused as soon as the shared directory shows an unfinished write.
+// pauseAtNewFile pauses and resumes the victim for a quarter of the TTL, or for up to two
+// TTLs if a busy machine needs that long for minPauses. It leaves the victim paused as soon
+// as the shared directory shows an unfinished write.
 func (t *attempt) pauseAtNewFile(ctx context.Context, idle listing) (paused bool, err error) {
-	for end := time.Now().Add(t.ttl / 4); len(idle) > 0 && time.Now().Before(end) && nemesis.Sleep(ctx, stepTime); {
+	start := time.Now()
+	for pauses := 0; len(idle) > 0 && nemesis.Sleep(ctx, stepTime); pauses++ {
+		if took := time.Since(start); took > 2*t.ttl || took > t.ttl/4 && pauses >= minPauses {
+			break
+		}
 		if err := t.cfg.Adapter.Pause(ctx, t.victim); err != nil {
 			return false, err
 		}
 		nemesis.Sleep(ctx, stepTime)
-		if seen := idle.midWrite(listFiles(t.victim.Shared)); seen && idle.midWrite(listFiles(t.victim.Shared)) {
-			return true, nil // the second listing excludes a write that was just finishing
+		if idle.showsHeldWrite(ctx, t.victim.Shared) {
+			return true, nil
 		}
 		if err := t.cfg.Adapter.Resume(ctx, t.victim); err != nil {
 			return false, err
