@@ -148,9 +148,7 @@ func (t *Table) Evidence(name, call string) Evidence {
 		e.Loop = t.crashLoop()
 		e.Probations, e.Alone = t.failedProbations(name)
 	} else if isJob(call) {
-		if jobs := t.suspicion(name, isJob, true); time.Since(jobs.retry) < sharedFor {
-			e.JobCrashes = jobs.Crashes
-		}
+		e.JobCrashes = t.suspicion(name, isJob, true).recent
 	}
 	return e
 }
@@ -172,7 +170,7 @@ type Suspicion struct {
 	Released bool      // an operator has ended its quarantine
 	Keys     []tenure.Tenure
 
-	retry time.Time // what Until would be if every failed trial caused a quarantine
+	recent int // Crashes without the trials that are older than sharedFor allows
 }
 
 // Suspicion returns the evidence against a tenant.
@@ -200,8 +198,8 @@ func (t *Table) suspicion(name string, counts func(call string) bool, overdue bo
 			number = min(number, deaths) // an earlier replica was only paused or cut off
 		}
 		s.Crashes, s.Released = max(s.Crashes, number), s.Released || e.owner == Operator
-		if until.After(s.retry) {
-			s.retry = until
+		if time.Since(until) < sharedFor {
+			s.recent = max(s.recent, number)
 		}
 		if number >= needed && t.suspects(e.cohort) == 1 && until.After(s.Until) {
 			s.Until, s.Call = until, e.call
