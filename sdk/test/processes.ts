@@ -1,7 +1,7 @@
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync, rmSync } from "node:fs";
-import { type AddressInfo, createServer } from "node:net";
+import { createServer, type Server } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { TestContext } from "node:test";
@@ -26,11 +26,31 @@ export async function until<T>(check: () => T | Promise<T>): Promise<NonNullable
   throw new Error(`timed out: ${check}`);
 }
 
+/** listen returns undefined if the port is in use. */
+async function listen(port: number): Promise<Server | undefined> {
+  const server = createServer().listen(port, "127.0.0.1").unref();
+  try {
+    await once(server, "listening");
+    return server;
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code !== "EADDRINUSE") throw error;
+    return undefined;
+  }
+}
+
+/**
+ * freePorts returns ports that no outgoing connection can get. As the Go package freeport does, it
+ * reserves each against other tests by listening 11,000 ports higher until the process exits.
+ */
 export async function freePorts(count: number): Promise<number[]> {
-  const servers = Array.from({ length: count }, () => createServer().listen(0, "127.0.0.1"));
-  await Promise.all(servers.map((server) => once(server, "listening")));
-  const ports = servers.map((server) => (server.address() as AddressInfo).port);
-  await Promise.all(servers.map((server) => once(server.close(), "close")));
+  const ports: number[] = [];
+  while (ports.length < count) {
+    const port = 10_000 + Math.floor(Math.random() * 11_000);
+    const server = (await listen(port + 11_000)) && (await listen(port));
+    if (!server) continue;
+    await once(server.close(), "close");
+    ports.push(port);
+  }
   return ports;
 }
 
