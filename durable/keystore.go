@@ -110,22 +110,6 @@ func (k keyStore) getSegment(ctx context.Context, o object) (segment, error) {
 	return decodeSegment(k.path(o), payload)
 }
 
-// explainDamage replaces ErrDamaged with ErrSealed if the key was taken over or
-// erased, because objects then disappear legitimately.
-func (k keyStore) explainDamage(ctx context.Context, epoch uint64, cause error) error {
-	if !errors.Is(cause, ErrDamaged) {
-		return cause
-	}
-	h, _, err := k.readHead(ctx)
-	if err != nil {
-		return err
-	}
-	if h.seal > epoch || h.seal == epoch && h.empty() {
-		return sealedError(epoch, h.seal)
-	}
-	return cause
-}
-
 // deleteObsolete deletes the objects that h, a current or past head, makes obsolete.
 func (k keyStore) deleteObsolete(ctx context.Context, h head) error {
 	return k.deleteWhere(ctx, h.obsolete)

@@ -106,8 +106,7 @@ func (l *Log) readOwnHead(ctx context.Context) (head, string, error) {
 	switch epoch := l.lease.Epoch(); {
 	case err != nil:
 	case h.precedes(own):
-		l.stats.noteRollback(l.key)
-		err = damagedError(l.store.id+"/head", "missing or rolled back")
+		err = l.rolledBack()
 	case !h.writableBy(epoch):
 		err = sealedError(epoch, h.seal)
 	}

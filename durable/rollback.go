@@ -64,6 +64,30 @@ func (s *stats) recentRollback() error {
 	return nil
 }
 
+// rolledBack reports that the store has lost a head that the Log wrote.
+func (l *Log) rolledBack() error {
+	l.stats.noteRollback(l.key)
+	return damagedError(l.store.id+"/head", "missing or rolled back")
+}
+
+// explainDamage replaces the error of a damaged object if the key was taken over, erased
+// or rolled back, because the current head may not need that object.
+func (l *Log) explainDamage(ctx context.Context, cause error) error {
+	if !errors.Is(cause, ErrDamaged) {
+		return cause
+	}
+	h, _, err := l.store.readHead(ctx)
+	switch epoch := l.lease.Epoch(); {
+	case err != nil:
+		return err
+	case h.seal < epoch:
+		return l.rolledBack()
+	case h.seal > epoch || h.empty():
+		return sealedError(epoch, h.seal)
+	}
+	return cause
+}
+
 // confirmUpload checks that a rollback has not removed parts of s, and returns the names of
 // the key's objects. It first rewrites the current head h. After a later rollback the
 // store either has these parts or lacks this version, so the swap that publishes s fails.
@@ -85,7 +109,7 @@ func (l *Log) confirmUpload(ctx context.Context, h head, s snapshot) (names []st
 			continue
 		}
 		if _, err := l.store.get(ctx, s.part(n)); err != nil { // a listing can be stale
-			return nil, l.store.explainDamage(ctx, l.lease.Epoch(), err)
+			return nil, l.explainDamage(ctx, err)
 		}
 	}
 	return names, nil

@@ -63,6 +63,29 @@ func wantRollbackReported(t *testing.T, s *durable.Store, want bool) {
 	}
 }
 
+// The older log is whole. An operator who followed the advice for a gap would discard
+// whatever the next owners have written.
+func TestRollbackDuringAnOpenIsNotAGap(t *testing.T) {
+	b := &rewindable{memory()}
+	new(mirror).tenure(t, b, 1, "a", nil)
+	rollBack := b.save(t)
+	new(mirror).tenure(t, b, 2, "b", nil)
+	new(mirror).tenure(t, b, 3, "", nil)
+	_, err := tryOpen(t, scenario.Intercepted{Backend: b, Around: func(method string, call func() error) error {
+		if method == "Swap" {
+			defer rollBack()
+		}
+		return call()
+	}}, 4, new(mirror).options())
+	if !errors.Is(err, durable.ErrDamaged) || !strings.Contains(err.Error(), "rolled back") || strings.Contains(err.Error(), "--up-to") {
+		t.Errorf("Open returned %v, want the report of a rollback", err)
+	}
+	next := new(mirror)
+	if next.tenure(t, b, 5, "", nil); !slices.Equal(next.records, []string{"a"}) {
+		t.Errorf("the next owner has %q, want the record from before the rollback", next.records)
+	}
+}
+
 // The store returns from each call of a checkpoint to each earlier one. No check can cover
 // the deletion itself.
 func TestRollbackDuringACheckpoint(t *testing.T) {
