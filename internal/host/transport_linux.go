@@ -43,10 +43,11 @@ type conn struct {
 	idleSince time.Time
 }
 
-// Write ignores a broken pipe. An application can respond and disconnect before it has read
-// the request's body, and that response still counts.
+// Write ignores a disconnect. An application can respond and disconnect before it has read
+// the request's body, and that response still counts. Linux reports a disconnect before
+// the system call as EPIPE, and one during it as ECONNRESET.
 func (c *conn) Write(p []byte) (int, error) {
-	if _, err := c.socket.Write(p); err != nil && !errors.Is(err, syscall.EPIPE) {
+	if _, err := c.socket.Write(p); err != nil && !errors.Is(err, syscall.EPIPE) && !errors.Is(err, syscall.ECONNRESET) {
 		return 0, err
 	}
 	return len(p), nil
