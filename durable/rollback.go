@@ -64,10 +64,11 @@ func (s *stats) recentRollback() error {
 	return nil
 }
 
-// rolledBack reports that the store has lost a head that the Log wrote.
+// rolledBack reports that the store has lost a head that the Log wrote. The older log may
+// be whole and newer than any backup, so the error does not advise a restore.
 func (l *Log) rolledBack() error {
 	l.stats.noteRollback(l.key)
-	return damagedError(l.store.id+"/head", "missing or rolled back")
+	return fmt.Errorf("%w: %s/head: missing or rolled back; run 'tenure data verify'", ErrDamaged, l.store.id)
 }
 
 // explainDamage replaces the error of a damaged object if the key was taken over, erased

@@ -77,7 +77,7 @@ func TestRollbackDuringAnOpenIsNotAGap(t *testing.T) {
 		}
 		return call()
 	}}, 4, new(mirror).options())
-	if !errors.Is(err, durable.ErrDamaged) || !strings.Contains(err.Error(), "rolled back") || strings.Contains(err.Error(), "--up-to") {
+	if !errors.Is(err, durable.ErrDamaged) || !strings.Contains(err.Error(), "rolled back") || strings.Contains(err.Error(), "--up-to") || strings.Contains(err.Error(), "backup") {
 		t.Errorf("Open returned %v, want the report of a rollback", err)
 	}
 	next := new(mirror)
