@@ -21,10 +21,11 @@ type reminder struct {
 }
 
 // script schedules the reminder with ?in=DURATION, and reports it in every response.
+// A repeated request leaves a pending reminder as it is, because the host keeps the earlier time.
 func (r *reminder) script(c call) int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if in, err := time.ParseDuration(c.FormValue("in")); err == nil {
+	if in, err := time.ParseDuration(c.FormValue("in")); err == nil && r.due.IsZero() {
 		r.due = time.Now().Add(in)
 	}
 	if c.control == "alarm" && !r.due.IsZero() {

@@ -223,6 +223,7 @@ func (s *site) hints() int {
 type replica struct {
 	*site
 	id, addr, admin string
+	features        string // the site's, at the launch
 	process         *os.Process
 	exited          chan struct{}
 	code            int
@@ -236,7 +237,7 @@ type replica struct {
 // launch starts a host. Without a command, its application is the site's script.
 func (s *site) launch(id string, command ...string) *replica {
 	t := s.t
-	r := &replica{site: s, id: id, addr: freePort(t), admin: freePort(t), exited: make(chan struct{})}
+	r := &replica{site: s, id: id, addr: freePort(t), admin: freePort(t), features: s.features, exited: make(chan struct{})}
 	server := httptest.NewServer(r)
 	if command == nil {
 		command = []string{os.Args[0], "relay", server.Listener.Addr().String()}
