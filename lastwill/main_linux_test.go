@@ -240,7 +240,9 @@ func killedService(t *testing.T) {
 	}
 	next := make(chan error, 1)
 	go func() {
-		_, err := newHolder(t, n).AcquireWait(t.Context(), "tenant-7")
+		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		defer cancel()
+		_, err := newHolder(t, n).AcquireWait(ctx, "tenant-7")
 		next <- err
 	}()
 	s.signal(s.child, unix.SIGKILL)
