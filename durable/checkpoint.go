@@ -85,7 +85,7 @@ func (l *Log) writeCheckpoint(ctx context.Context, seq uint64, state io.Reader) 
 	}
 	first, err := l.store.segmentAfter(ctx, h, end, seq)
 	if err != nil {
-		return l.explainDamage(ctx, err)
+		return l.explainDamage(ctx, h, err)
 	}
 	l.snapshots++ // parts of a failed upload may still arrive, so no number is reused
 	l.unsettledParts = true

@@ -104,7 +104,7 @@ func (l *Log) open(ctx context.Context, c *claim) error {
 		return l.options.reset() // a new log has nothing to replay
 	}
 	if l.end, l.gap, err = l.store.replay(ctx, l.head, l.options); err != nil {
-		return l.explainDamage(ctx, err)
+		return l.explainDamage(ctx, l.head, err)
 	}
 	if l.head.lacks(l.options.Resume, l.end.segment) {
 		l.stats.noteRollback(l.key)

@@ -64,16 +64,22 @@ func (s *stats) recentRollback() error {
 	return nil
 }
 
-// rolledBack reports that the store has lost a head that the Log wrote. The older log may
-// be whole and newer than any backup, so the error does not advise a restore.
+// rolledBack reports that the store has lost a head that the Log wrote.
 func (l *Log) rolledBack() error {
 	l.stats.noteRollback(l.key)
-	return fmt.Errorf("%w: %s/head: missing or rolled back; run 'tenure data verify'", ErrDamaged, l.store.id)
+	return lostError(l.store.id + "/head")
+}
+
+// lostError does not advise a restore, because the log that remains after a rollback may
+// be whole and newer than any backup.
+func lostError(path string) error {
+	return fmt.Errorf("%w: %s: missing or rolled back; run 'tenure data verify'", ErrDamaged, path)
 }
 
 // explainDamage replaces the error of a damaged object if the key was taken over, erased
-// or rolled back, because the current head may not need that object.
-func (l *Log) explainDamage(ctx context.Context, cause error) error {
+// or rolled back, because the current head may not need that object. own is the
+// last head that the Log wrote.
+func (l *Log) explainDamage(ctx context.Context, own head, cause error) error {
 	if !errors.Is(cause, ErrDamaged) {
 		return cause
 	}
@@ -81,7 +87,7 @@ func (l *Log) explainDamage(ctx context.Context, cause error) error {
 	switch epoch := l.lease.Epoch(); {
 	case err != nil:
 		return err
-	case h.seal < epoch:
+	case h.precedes(own):
 		return l.rolledBack()
 	case h.seal > epoch || h.empty():
 		return sealedError(epoch, h.seal)
@@ -109,8 +115,12 @@ func (l *Log) confirmUpload(ctx context.Context, h head, s snapshot) (names []st
 		if listed[s.part(n).name()] {
 			continue
 		}
-		if _, err := l.store.get(ctx, s.part(n)); err != nil { // a listing can be stale
-			return nil, l.explainDamage(ctx, err)
+		_, err := l.store.get(ctx, s.part(n)) // a listing can be stale
+		if errors.As(err, new(missingError)) {
+			err = lostError(l.store.path(s.part(n)))
+		}
+		if err != nil {
+			return nil, l.explainDamage(ctx, h, err)
 		}
 	}
 	return names, nil

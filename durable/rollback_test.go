@@ -110,7 +110,9 @@ func TestRollbackDuringACheckpoint(t *testing.T) {
 					return call()
 				}}, 3, "c", nil)
 				armed = true
-				_ = log.Checkpoint(t.Context(), 3, strings.NewReader("a b c"))
+				if err := log.Checkpoint(t.Context(), 3, strings.NewReader("a b c")); err != nil && strings.Contains(err.Error(), "backup") {
+					t.Errorf("the log is whole after a rollback from call %d to call %d, but: %v", from, to, err)
+				}
 				cold := new(mirror)
 				if cold.tenure(t, b, 4, "", nil); strings.Join(cold.records, " ") != "a b c" {
 					t.Errorf("after a rollback from call %d to call %d: %q", from, to, cold.records)
@@ -144,6 +146,23 @@ func TestCleanupAfterARollback(t *testing.T) {
 	if cold.tenure(t, b, 3, "", nil); strings.Join(cold.records, " ") != "a b" {
 		t.Errorf("read %q", cold.records)
 	}
+}
+
+func TestCheckpointNoticesAnOlderSnapshot(t *testing.T) {
+	b := &rewindable{memory()}
+	s := durable.New(b)
+	log, err := s.Open(t.Context(), "k", scenario.Lease(t, 1), new(mirror).options())
+	must(t, err)
+	add(t, log, "a")
+	rollBack := b.save(t)
+	must(t, log.Checkpoint(t.Context(), 1, strings.NewReader("a")))
+	add(t, log, "b", "c", "d")
+	rollBack()
+	if err := log.Checkpoint(t.Context(), 2, strings.NewReader("a b")); err == nil || !strings.Contains(err.Error(), "rolled back") {
+		t.Errorf("Checkpoint returned %v, want the report of a rollback", err)
+	}
+	wantRollbackReported(t, s, true)
+	wantRecords(t, b, 2, "a")
 }
 
 func TestOwnerNoticesAnOlderSnapshot(t *testing.T) {
