@@ -61,18 +61,29 @@ func (idle listing) unfinished(dir string) listing {
 	return files
 }
 
-// showsHeldWrite reports whether one file remains unfinished for settleTime. The replicas
-// that own other keys keep writing to the directory, but their files come and go.
-func (idle listing) showsHeldWrite(ctx context.Context, dir string) bool {
-	held := idle.unfinished(dir)
-	for end := time.Now().Add(settleTime); len(held) > 0 && time.Now().Before(end) && nemesis.Sleep(ctx, stepTime); {
-		now := idle.unfinished(dir)
-		maps.DeleteFunc(held, func(path string, _ bool) bool {
+// lasting returns the files that find reports for the whole period.
+func lasting(ctx context.Context, period time.Duration, find func() listing) listing {
+	files := find()
+	for end := time.Now().Add(period); len(files) > 0 && time.Now().Before(end) && nemesis.Sleep(ctx, stepTime); {
+		now := find()
+		maps.DeleteFunc(files, func(path string, _ bool) bool {
 			_, remains := now[path]
 			return !remains
 		})
 	}
-	return len(held) > 0
+	return files
+}
+
+// writeFinder watches the running service for at most the period, and returns a function
+// that finds its unfinished writes. If the service keeps new files, such as one per record,
+// only an empty one shows such a write.
+func (idle listing) writeFinder(ctx context.Context, dir string, period time.Duration) func() listing {
+	kept := lasting(ctx, period, func() listing { return idle.unfinished(dir) })
+	return func() listing {
+		files := idle.unfinished(dir)
+		maps.DeleteFunc(files, func(path string, empty bool) bool { return len(kept) > 0 && !empty || kept[path] })
+		return files
+	}
 }
 
 // pauseMidWrite pauses the victim between a gate check and the write that follows it, which
@@ -107,8 +118,12 @@ func (t *attempt) pauseMidWrite(ctx context.Context, idle listing) (resume nemes
 // TTLs if a busy machine needs that long for minPauses. It leaves the victim paused as soon
 // as the shared directory shows an unfinished write.
 func (t *attempt) pauseAtNewFile(ctx context.Context, idle listing) (paused bool, err error) {
+	if len(idle) == 0 {
+		return false, nil
+	}
 	start := time.Now()
-	for pauses := 0; len(idle) > 0 && nemesis.Sleep(ctx, stepTime); pauses++ {
+	findWrites := idle.writeFinder(ctx, t.victim.Shared, t.ttl/4)
+	for pauses := 0; nemesis.Sleep(ctx, stepTime); pauses++ {
 		if took := time.Since(start); took > 2*t.ttl || took > t.ttl/4 && pauses >= minPauses {
 			break
 		}
@@ -116,11 +131,12 @@ func (t *attempt) pauseAtNewFile(ctx context.Context, idle listing) (paused bool
 			return false, err
 		}
 		nemesis.Sleep(ctx, stepTime)
-		if idle.showsHeldWrite(ctx, t.victim.Shared) {
+		if len(lasting(ctx, settleTime, findWrites)) > 0 { // the files of other owners come and go
 			return true, nil
 		}
-		if err := t.cfg.Adapter.Resume(ctx, t.victim); err != nil {
-			return false, err
+		resumed := time.Now()
+		if err := t.cfg.Adapter.Resume(ctx, t.victim); err != nil || time.Since(resumed) >= t.ttl/4 {
+			return false, err // an adapter that is this slow cannot make enough pauses
 		}
 	}
 	return false, nil
