@@ -169,10 +169,7 @@ func (l *logFiles) load(number uint64) (ended bool, err error) {
 // endOfWrite returns where something ends that was written at a byte of a segment
 // and can't be read, and whether all of its sectors are there.
 func endOfWrite(b []byte, at int) (end int, whole bool) {
-	end = len(b)
-	for end > at && b[end-1] == 0 {
-		end--
-	}
+	end = at + len(trimZeros(b[at:]))
 	if size, ok := recordSize(b, at); ok {
 		end = max(end, min(len(b), recordEnd(at, size)))
 	}
@@ -184,6 +181,16 @@ func endOfWrite(b []byte, at int) (end int, whole bool) {
 		from = to
 	}
 	return end, true
+}
+
+// trimZeros returns b without its trailing zeros. A new segment has megabytes of them,
+// so it compares whole sectors before single bytes.
+func trimZeros(b []byte) []byte {
+	var zeros [sector]byte
+	for bytes.HasSuffix(b, zeros[:]) {
+		b = b[:len(b)-sector]
+	}
+	return bytes.TrimRight(b, "\x00")
 }
 
 // replay repeats what a record says.

@@ -427,3 +427,39 @@ func TestPowerCutDuringCloseAfterDeletion(t *testing.T) {
 		reopened.Close()
 	}
 }
+
+// The last byte of a torn write is found at every offset within a sector, also after
+// sectors that are missing.
+func TestTrimZeros(t *testing.T) {
+	for _, size := range []int{0, 1, sector - 1, sector, sector + 1, 3 * sector, 3*sector + 8} {
+		b := make([]byte, size)
+		if got := len(trimZeros(b)); got != 0 {
+			t.Errorf("%d of %d zeros remain", got, size)
+		}
+		for last := range size {
+			clear(b)
+			b[0], b[last] = 1, 0x80
+			if got := len(trimZeros(b)); got != last+1 {
+				t.Fatalf("%d of %d bytes remain, want %d", got, size, last+1)
+			}
+		}
+	}
+}
+
+func BenchmarkOpenNewLog(b *testing.B) {
+	folder := b.TempDir()
+	first, err := makeSegment(folder, 1, segmentSize)
+	if err != nil {
+		b.Fatal(err)
+	}
+	defer first.file.Close()
+	for b.Loop() {
+		l, err := openLog(folder)
+		if err != nil {
+			b.Fatal(err)
+		}
+		if err := l.closeFiles(); err != nil {
+			b.Fatal(err)
+		}
+	}
+}
