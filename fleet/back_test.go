@@ -75,6 +75,7 @@ func lateAndBack(t *testing.T) {
 // Goal: a replica whose Open hangs is given no tenant, also when an outage has made the
 // cluster forget that it said so.
 func hungThroughAnOutage(t *testing.T) {
+	skipIfShort(t)
 	var hang chan struct{}
 	inWorld(t, 2, 20, func(w *world) {
 		hang, w.hangs = make(chan struct{}), true

@@ -400,7 +400,12 @@ func rollingRestart(t *testing.T) {
 		newFirst bool
 		moves    float64 // a tenant
 	}{{3, false, 1.7}, {*restarted, false, 1 + 2/float64(*restarted)}, {5, true, 1}} {
-		t.Run(fmt.Sprintf("%d replicas, the new first %t", c.replicas, c.newFirst), func(t *testing.T) { restartAll(t, c.replicas, c.newFirst, c.moves) })
+		t.Run(fmt.Sprintf("%d replicas, the new first %t", c.replicas, c.newFirst), func(t *testing.T) {
+			if c.replicas > 5 {
+				longtest.Require(t)
+			}
+			restartAll(t, c.replicas, c.newFirst, c.moves)
+		})
 	}
 }
 

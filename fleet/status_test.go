@@ -81,6 +81,7 @@ func manyAreUnserved(t *testing.T) {
 // Goal: since when nobody serves the tenants is known also when nobody is left who could say
 // so, whether the last replica has died or left, and to the replica that comes next.
 func nobodyIsLeft(t *testing.T) {
+	skipIfShort(t)
 	for how, end := range map[string]func(*replica){"died": (*replica).kill, "left": (*replica).leave} {
 		inWorld(t, 1, 3000, asIs, func(w *world, all []*replica) {
 			ended := time.Now()

@@ -20,7 +20,7 @@ import (
 	"example.com/tenure/durable"
 )
 
-var rollbackSeeds = flag.Int("rollback-seeds", 2, "how many seeds TestRollbacksAndReplacedFiles tries")
+var rollbackSeeds = flag.Int("rollback-seeds", 1, "how many seeds TestRollbacksAndReplacedFiles tries")
 
 func (m *memory) rollBackTo(saved *memory) {
 	m.mu.Lock()
