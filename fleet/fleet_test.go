@@ -410,7 +410,7 @@ func rollingRestart(t *testing.T) {
 }
 
 // restarted is how many replicas a large fleet has that is restarted: a hundred take a while.
-var restarted = flag.Int("replicas", 10, "how many replicas are restarted one after the other")
+var restarted = flag.Int("replicas", 10, "how many replicas are restarted one after the other; more than 5 need LONG_TESTS=1")
 
 func restartAll(t *testing.T, number int, newFirst bool, most float64) {
 	virtual(t, func(t *testing.T) {

@@ -428,7 +428,7 @@ func TestPowerCutDuringCloseAfterDeletion(t *testing.T) {
 	}
 }
 
-// The last byte of a torn write is found at every offset within a sector, also after
+// trimZeros finds the last byte of a torn write at every offset within a sector, also after
 // sectors that are missing.
 func TestTrimZeros(t *testing.T) {
 	for _, size := range []int{0, 1, sector - 1, sector, sector + 1, 3 * sector, 3*sector + 8} {
