@@ -3,20 +3,26 @@ package client_test
 import (
 	"context"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"example.com/tenure"
 	"example.com/tenure/client"
-	"example.com/tenure/internal/freeport"
+	"example.com/tenure/jepsen-lite/virtual"
 	"example.com/tenure/node"
 )
 
 // Goal: a client knows the owners of the keys that it follows, without asking, and
 // says how old that is: when no node can be reached any more it goes on to answer,
 // and its age grows.
-func TestOwner(t *testing.T) {
-	addr := freeport.For(t)
-	n, err := node.Open(t.Context(), node.Config{ID: "n1", Listen: addr, Peers: []node.Peer{{ID: "n1", Addr: addr}}, Storage: node.MemoryStorage()})
+func TestOwner(t *testing.T) { synctest.Test(t, testOwner) }
+
+func testOwner(t *testing.T) {
+	const addr = "n1:1"
+	network := virtual.NewNet(1)
+	n, err := node.Open(t.Context(), node.Config{
+		ID: "n1", Listen: addr, Peers: []node.Peer{{ID: "n1", Addr: addr}}, Storage: node.MemoryStorage(), Network: network.Host("n1"),
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -29,7 +35,7 @@ func TestOwner(t *testing.T) {
 		return r.Grant
 	}
 	before := acquire("f/before", "r1/a")
-	c, err := client.Dial(client.Config{Addrs: []string{addr}, Follow: "f/"})
+	c, err := client.Dial(client.Config{Addrs: []string{addr}, Follow: "f/", Network: network.Host("c")})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -27,6 +27,7 @@ import (
 
 func TestMain(m *testing.M) {
 	longtest.Overlap(5)
+	longtest.RelaxGC()
 	m.Run()
 }
 

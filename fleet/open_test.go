@@ -518,7 +518,9 @@ func (c farCluster) Acquire(ctx context.Context, req tenure.AcquireRequest) []te
 func manyAreRetired(t *testing.T) {
 	skipIfShort(t)
 	inWorld(t, 2, 1000, func(w *world) {
-		w.change = func(c *fleet.Config[*book]) { c.Cluster = farCluster{c.Cluster} }
+		w.change = func(c *fleet.Config[*book]) {
+			c.Cluster, c.Tenants = farCluster{c.Cluster}, fleet.Poll(10*time.Second, w.list)
+		}
 	}, func(w *world, _ []*replica) {
 		w.mu.Lock()
 		w.names = w.names[:10]

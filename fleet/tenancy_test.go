@@ -89,7 +89,9 @@ func brokenTenants(t *testing.T) {
 // serves it before the watch has told of it.
 func ownerIsBehind(t *testing.T) {
 	skipIfShort(t)
-	inWorld(t, 2, 10, asIs, func(w *world, all []*replica) {
+	inWorld(t, 2, 10, func(w *world) {
+		w.change = func(c *fleet.Config[*book]) { c.Tenants = fleet.Poll(10*time.Second, w.list) }
+	}, func(w *world, all []*replica) {
 		if all[0].plans() {
 			slices.Reverse(all)
 		}

@@ -84,17 +84,13 @@ func TestSlotsAreTheLowest(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var s slots
 		used := map[uint32]bool{}
-		lowest := func() uint32 {
-			slot := uint32(0)
-			for used[slot] {
-				slot++
-			}
-			return slot
-		}
 		t.Repeat(map[string]func(*rapid.T){
 			"take some": func(t *rapid.T) {
+				want := uint32(0)
 				for range rapid.SampledFrom([]int{1, 3, 200, 300}).Draw(t, "n") {
-					want := lowest()
+					for used[want] {
+						want++
+					}
 					if slot := s.take(); slot != want {
 						t.Fatalf("took %d, want %d", slot, want)
 					}

@@ -13,9 +13,13 @@ import (
 	"example.com/tenure/holder"
 	"example.com/tenure/holder/holdertest"
 	"example.com/tenure/internal/leaktest"
+	"example.com/tenure/internal/longtest"
 )
 
-func TestMain(m *testing.M) { leaktest.Main(m) }
+func TestMain(m *testing.M) {
+	longtest.RelaxGC()
+	leaktest.Main(m)
+}
 
 // What a request asks for.
 const (

@@ -21,6 +21,8 @@ import (
 	"time"
 
 	jepsenlite "example.com/tenure/jepsen-lite"
+
+	"example.com/tenure/internal/longtest"
 )
 
 // The toy is a fleet for the tests of the harness: processes of the test
@@ -55,6 +57,7 @@ func TestMain(m *testing.M) {
 		}
 		panic(newToy(self, os.Getenv(toyDefect)).serve())
 	}
+	longtest.RelaxGC()
 	os.Exit(m.Run())
 }
 

@@ -26,6 +26,7 @@ import (
 // most of the time.
 func TestMain(m *testing.M) {
 	longtest.Overlap(10)
+	longtest.RelaxGC()
 	m.Run()
 }
 

@@ -33,6 +33,7 @@ import (
 
 func TestMain(m *testing.M) {
 	longtest.Overlap(8)
+	longtest.RelaxGC()
 	m.Run()
 }
 

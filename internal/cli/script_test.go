@@ -50,6 +50,7 @@ func (t tests) Run() int {
 		}
 	}
 	longtest.Overlap(8)
+	longtest.RelaxGC()
 	return t.M.Run()
 }
 

@@ -6,6 +6,7 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"runtime/debug"
 	"strconv"
 	"testing"
 )
@@ -34,5 +35,13 @@ func Condition(name string) (bool, error) {
 func Overlap(n int) {
 	if err := flag.Set("test.parallel", strconv.Itoa(n)); err != nil {
 		panic(err)
+	}
+}
+
+// RelaxGC lets the heap grow further between collections, which saves a fifth of a
+// simulation's CPU time. It is for TestMain. The variable GOGC still overrides it.
+func RelaxGC() {
+	if os.Getenv("GOGC") == "" {
+		debug.SetGCPercent(300)
 	}
 }

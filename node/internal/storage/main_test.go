@@ -4,6 +4,10 @@ import (
 	"testing"
 
 	"example.com/tenure/internal/leaktest"
+	"example.com/tenure/internal/longtest"
 )
 
-func TestMain(m *testing.M) { leaktest.Main(m) }
+func TestMain(m *testing.M) {
+	longtest.RelaxGC()
+	leaktest.Main(m)
+}
