@@ -186,9 +186,7 @@ func TestRollingRestart(t *testing.T) {
 // The goal: the documented command starts a fleet, says how to kill a replica,
 // and ends with a verdict.
 func TestFleetCommand(t *testing.T) {
-	if testing.Short() {
-		t.Skip("slow")
-	}
+	longtest.Require(t)
 	t.Setenv(asReplica, "1")
 	cfg := newConfig(t, 0)
 	first := cfg.Peers[0]

@@ -15,6 +15,7 @@ import (
 
 	"example.com/tenure/auth"
 	"example.com/tenure/examples/ledger/demo"
+	"example.com/tenure/internal/longtest"
 	"example.com/tenure/node"
 )
 
@@ -125,6 +126,7 @@ func TestRestartAndDelete(t *testing.T) {
 }
 
 func TestThreeReplicasWithTLS(t *testing.T) {
+	longtest.Require(t)
 	t.Chdir(t.TempDir())
 	ca, err := auth.NewAuthority("test")
 	must(t, err)

@@ -13,14 +13,14 @@ import (
 	"path"
 	"path/filepath"
 	"testing"
+
+	"example.com/tenure/internal/longtest"
 )
 
 // Every defect compiles. Only the packages that it changes are looked at, each
 // beside the others as they are: to build them all takes minutes.
 func TestDefectsCompile(t *testing.T) {
-	if testing.Short() {
-		t.Skip("slow; run without -short")
-	}
+	longtest.Require(t)
 	source, err := FindSource(".")
 	if err != nil {
 		t.Fatal(err)
