@@ -56,8 +56,9 @@ type service struct {
 	holder *holder.Holder
 	store  *durable.Store
 
-	mu   sync.Mutex
-	list *list // nil unless this replica believes that it owns the key
+	mu      sync.Mutex
+	list    *list     // nil unless this replica believes that it owns the key
+	retryAt time.Time // the earliest time for the next acquire
 }
 
 type list struct {
@@ -108,13 +109,20 @@ func (s *service) open(ctx context.Context) (*list, error) {
 	if s.list != nil {
 		return s.list, nil
 	}
+	if time.Now().Before(s.retryAt) {
+		return nil, errors.New("backing off after a failed open")
+	}
 	lease, err := s.holder.Acquire(ctx, key)
 	if err != nil {
 		return nil, err
 	}
-	l := &list{lease: lease}
+	ctx = context.WithoutCancel(ctx) // on a slow store, opening outlasts the request
+	l, start := &list{lease: lease}, time.Now()
 	l.log, err = s.store.Open(ctx, key, lease, durable.Options{Create: true, Apply: l.apply, Restore: l.restore})
 	if err != nil {
+		// Nothing renews the lease. If opening takes longer than the TTL, replicas that
+		// retry immediately interrupt each other forever.
+		s.retryAt = time.Now().Add(3 * time.Since(start))
 		return nil, errors.Join(err, lease.Release(ctx))
 	}
 	s.list = l
