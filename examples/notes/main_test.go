@@ -15,7 +15,6 @@ import (
 
 	"example.com/tenure/auth"
 	"example.com/tenure/examples/ledger/demo"
-	"example.com/tenure/internal/longtest"
 	"example.com/tenure/node"
 )
 
@@ -23,6 +22,13 @@ func must(t *testing.T, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
+	}
+}
+
+func requireLong(t *testing.T) {
+	t.Helper()
+	if os.Getenv("LONG_TESTS") != "1" || testing.Short() {
+		t.Skip("a long test: set LONG_TESTS=1 and omit -short to run it")
 	}
 }
 
@@ -126,7 +132,7 @@ func TestRestartAndDelete(t *testing.T) {
 }
 
 func TestThreeReplicasWithTLS(t *testing.T) {
-	longtest.Require(t)
+	requireLong(t)
 	t.Chdir(t.TempDir())
 	ca, err := auth.NewAuthority("test")
 	must(t, err)

@@ -181,9 +181,7 @@ func (d *deployment) wantMembers(replicas int) {
 // Scaling and a rolling restart fail no request, and nothing loses a write.
 // .ci/checks/scaling runs it with 12 replicas, and from the previous release.
 func TestScaling(t *testing.T) {
-	if os.Getenv("LONG_TESTS") != "1" || testing.Short() {
-		t.Skip("a long test: set LONG_TESTS=1 and omit -short to run it")
-	}
+	requireLong(t)
 	t.Parallel()
 	size, err := strconv.Atoi(cmp.Or(os.Getenv(envReplicas), "4"))
 	must(t, err)
