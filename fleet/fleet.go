@@ -85,7 +85,7 @@ func Join[T any](ctx context.Context, cfg Config[T]) (*Fleet[T], error) {
 	f.life, f.end = context.WithCancelCause(context.Background())
 	f.leaving, f.startLeaving = context.WithCancel(f.life)
 	f.drained, f.markDrained = context.WithCancel(f.life)
-	f.initPeers()
+	f.initPeers(ctx)
 	f.limiter = cfg.newLimiter()
 	f.initMonitor()
 	f.work = &task.Group{Life: f.life, TTL: cfg.TTL, Patience: cfg.Patience}

@@ -25,7 +25,7 @@ type peers struct {
 }
 
 // initPeers runs in Join, before the replica announces itself.
-func (f *Fleet[T]) initPeers() {
+func (f *Fleet[T]) initPeers(ctx context.Context) {
 	cfg, p := &f.cfg, &f.peers
 	p.advert = link.NewAdvert()
 	p.local = link.Local{Identity: p.advert.Identity(), Dial: defaultDialer.DialContext}
@@ -36,6 +36,8 @@ func (f *Fleet[T]) initPeers() {
 		p.local.TLS = cfg.TLS.ReplicaConfig(cfg.Name + "/")
 		p.advert += link.Handshake + link.TLS
 		p.local.RequireTLS = !cfg.TLS.Migrate
+	} else if link.HasListener(ctx) {
+		p.advert += link.Handshake
 	}
 	drained, endStreams := context.WithCancel(f.life)
 	context.AfterFunc(f.drained, func() {

@@ -35,6 +35,7 @@ import (
 	"example.com/tenure/durable"
 	"example.com/tenure/fleet"
 	"example.com/tenure/internal/fleet/alarm"
+	"example.com/tenure/internal/fleet/link"
 	"example.com/tenure/internal/logqueue"
 	"example.com/tenure/internal/settings"
 	"example.com/tenure/internal/sqlitehook"
@@ -254,7 +255,7 @@ func Join[T any](ctx context.Context, r *Replica, cfg fleet.Config[T]) (*fleet.F
 	}
 	ctx, cancel := r.during(ctx)
 	defer cancel()
-	f, err := fleet.Join(alarm.WithReady(ctx, r.serving.Done()), cfg)
+	f, err := fleet.Join(alarm.WithReady(link.WithListener(ctx), r.serving.Done()), cfg)
 	if err != nil {
 		return nil, cmp.Or(context.Cause(r.alive), err)
 	}
