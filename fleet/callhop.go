@@ -2,8 +2,10 @@ package fleet
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
+	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -103,6 +105,9 @@ func (f *Fleet[T]) callTransport() *http.Transport {
 			DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 				to := ctx.Value(hopKey{}).(Hop)
 				conn, err := to.Dial(ctx, to.Owner.Addr)
+				if addr := httpproxy.ParseAddr(to.Owner.Addr); err == nil && addr.Scheme == "https" {
+					conn, err = f.startTLS(ctx, conn, addr.Hostname())
+				}
 				if err != nil {
 					return nil, err
 				}
@@ -112,6 +117,24 @@ func (f *Fleet[T]) callTransport() *http.Transport {
 		context.AfterFunc(f.life, f.calls.transport.CloseIdleConnections)
 	})
 	return f.calls.transport
+}
+
+// startTLS starts the server's own TLS on a verified connection, with the settings of
+// Config.Transport. It closes the connection after an error.
+func (f *Fleet[T]) startTLS(ctx context.Context, conn net.Conn, host string) (net.Conn, error) {
+	config := new(tls.Config)
+	if t, ok := f.cfg.Transport.(*http.Transport); ok && t.TLSClientConfig != nil {
+		config = t.TLSClientConfig.Clone()
+	}
+	config.ServerName, config.NextProtos = cmp.Or(config.ServerName, host), nil // calls use HTTP/1.1
+	ctx, cancel := context.WithTimeout(ctx, link.HandshakeTimeout)
+	defer cancel()
+	secure := tls.Client(conn, config)
+	if err := secure.HandshakeContext(ctx); err != nil {
+		_ = conn.Close()
+		return nil, err
+	}
+	return secure, nil
 }
 
 // forwardCall sends a call to another replica. A [*CallError] is that replica's final result.
