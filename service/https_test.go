@@ -6,6 +6,7 @@ import (
 	"crypto/x509"
 	"fmt"
 	"net/http"
+	"net/url"
 	"os"
 	"path/filepath"
 	"strings"
@@ -13,9 +14,11 @@ import (
 	"testing"
 	"time"
 
+	"example.com/tenure"
 	"example.com/tenure/auth"
 	"example.com/tenure/fleet"
 	"example.com/tenure/holder"
+	"example.com/tenure/internal/fleet/link"
 	"example.com/tenure/internal/freeport"
 )
 
@@ -114,6 +117,55 @@ func TestTLSConfigTakesEffectOrIsRefused(t *testing.T) {
 				(&website{T: t, ca: w.ca}).expect(p, "first.test", "HTTP/1.1")
 			}
 		})
+	}
+}
+
+func TestHTTPSRefusesATransportThatCannotForward(t *testing.T) {
+	t.Parallel()
+	w := newWebsite(t)
+	wrapped := struct{ http.RoundTripper }{new(http.Transport)}
+	for name, c := range map[string]struct {
+		transport      http.RoundTripper
+		https, refused bool
+	}{
+		"wrapper":            {wrapped, true, true},
+		"proxy":              {&http.Transport{Proxy: http.ProxyURL(&url.URL{Scheme: "http", Host: freeport.For(t)})}, true, true},
+		"unused proxy":       {&http.Transport{Proxy: http.ProxyURL(nil)}, true, false},
+		"wrapper, plaintext": {wrapped, false, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			p := newSite(t, 1).start("r1", func(p *process) {
+				if p.transport = c.transport; c.https {
+					p.options.HTTPSCert, p.options.HTTPSKey = w.cert, w.key
+				}
+			})
+			if !c.refused {
+				p.awaitReady()
+			} else if err := p.wait(); err == nil || !strings.Contains(err.Error(), "Config.Transport") {
+				t.Errorf("got %v, want an error that names the transport", err)
+			}
+		})
+	}
+}
+
+// A replica with HTTPS would take a peer that connects without the handshake for a client.
+func TestFirstMemberKeyAnnouncesTheHandshake(t *testing.T) {
+	s := newSite(t, 1)
+	r, err := Start(t.Context(), "early", &Options{ID: "r1", HTTP: freeport.For(t), Peers: s.peers, Data: s.dir})
+	must(t, err)
+	defer r.Close()
+	watch, err := r.Cluster().Watch(tenure.WatchOptions{Prefix: "early/m/", Resume: true})
+	must(t, err)
+	defer watch.Close()
+	_, err = Join(t.Context(), r, fleet.Config[int]{Open: func(context.Context, string, *holder.Lease) (int, error) { return 0, nil }})
+	must(t, err)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	first, err := watch.Next(ctx)
+	must(t, err)
+	_, query, _ := strings.Cut(first.Record.Key, "?")
+	if attrs, _ := url.ParseQuery(query); !link.Advert(attrs.Get("hop")).Has(link.Handshake) {
+		t.Errorf("the first event announces no handshake: %+v", first)
 	}
 }
 

@@ -35,6 +35,7 @@ import (
 	"example.com/tenure/durable"
 	"example.com/tenure/fleet"
 	"example.com/tenure/internal/fleet/alarm"
+	"example.com/tenure/internal/fleet/httpproxy"
 	"example.com/tenure/internal/fleet/link"
 	"example.com/tenure/internal/logqueue"
 	"example.com/tenure/internal/settings"
@@ -60,6 +61,7 @@ type Replica struct {
 	https    *keyPair // nil without --https-cert
 	admin    *http.Server
 	fleet    member // nil before Join
+	indirect bool   // the fleet's transport connects to replicas as a client does
 
 	serving     context.Context // cancelled by startAlarms
 	startAlarms context.CancelFunc
@@ -253,6 +255,7 @@ func Join[T any](ctx context.Context, r *Replica, cfg fleet.Config[T]) (*fleet.F
 	if cfg.Transport == nil && o.Network != nil {
 		cfg.Transport = transportOn(o.Network)
 	}
+	r.indirect = cfg.Transport != nil && cfg.TLS == nil && !httpproxy.Direct(cfg.Transport, cfg.Addr)
 	ctx, cancel := r.during(ctx)
 	defer cancel()
 	f, err := fleet.Join(alarm.WithReady(link.WithListener(ctx), r.serving.Done()), cfg)

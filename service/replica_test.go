@@ -75,9 +75,10 @@ type process struct {
 	fleet   *fleet.Fleet[*tally]
 	migrate migration
 
-	maxOpen int
-	onOpen  func(tenant string)
-	onClose func()
+	maxOpen   int
+	transport http.RoundTripper
+	onOpen    func(tenant string)
+	onClose   func()
 }
 
 type logBuffer struct {
@@ -127,7 +128,7 @@ func (p *process) run(ctx context.Context) (err error) {
 	}
 	defer p.replica.Close()
 	p.fleet, err = Join(ctx, p.replica, fleet.Config[*tally]{
-		Tenants: fleet.OnDemand(fleet.Demand{MaxOpen: p.maxOpen}),
+		Tenants: fleet.OnDemand(fleet.Demand{MaxOpen: p.maxOpen}), Transport: p.transport,
 		Open: func(ctx context.Context, tenant string, lease *holder.Lease) (t *tally, err error) {
 			p.onOpen(tenant)
 			t = new(tally)

@@ -75,7 +75,7 @@ func newPeer(proxy *Proxy, to Target) *peer {
 	if t == nil {
 		return p
 	}
-	if proxy.Local.TLS == nil && p.indirect(t) {
+	if proxy.Local.TLS == nil && !Direct(t, to.Addr) {
 		return p
 	}
 	t = t.Clone()
@@ -94,16 +94,18 @@ func newPeer(proxy *Proxy, to Target) *peer {
 	return p
 }
 
-// indirect reports whether t reaches the peer through a proxy or a registered protocol.
-func (p *peer) indirect(t *http.Transport) bool {
-	if p.base.Scheme != "http" && p.base.Scheme != "https" {
-		return true
-	}
-	if t.Proxy == nil {
+// Direct reports whether rt reaches addr through its DialContext, with no proxy and no
+// registered protocol. Without mutual TLS, only such a transport uses the handshake.
+func Direct(rt http.RoundTripper, addr string) bool {
+	t, base := Manageable(rt), ParseAddr(addr)
+	if t == nil || base.Scheme != "http" && base.Scheme != "https" {
 		return false
 	}
-	via, err := t.Proxy(&http.Request{URL: p.base, Header: http.Header{}})
-	return via != nil || err != nil
+	if t.Proxy == nil {
+		return true
+	}
+	via, err := t.Proxy(&http.Request{URL: base, Header: http.Header{}})
+	return via == nil && err == nil
 }
 
 func (p *peer) closeIdle() {
