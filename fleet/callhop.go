@@ -123,8 +123,8 @@ func (f *Fleet[T]) callTransport() *http.Transport {
 // Config.Transport. It closes the connection after an error.
 func (f *Fleet[T]) startTLS(ctx context.Context, conn net.Conn, host string) (net.Conn, error) {
 	config := new(tls.Config)
-	if t, ok := f.cfg.Transport.(*http.Transport); ok && t.TLSClientConfig != nil {
-		config = t.TLSClientConfig.Clone()
+	if t, ok := f.cfg.Transport.(*http.Transport); ok {
+		config = cmp.Or(t.Clone().TLSClientConfig, config) // the first use of t can write that field
 	}
 	config.ServerName, config.NextProtos = cmp.Or(config.ServerName, host), nil // calls use HTTP/1.1
 	ctx, cancel := context.WithTimeout(ctx, link.HandshakeTimeout)
@@ -132,7 +132,7 @@ func (f *Fleet[T]) startTLS(ctx context.Context, conn net.Conn, host string) (ne
 	secure := tls.Client(conn, config)
 	if err := secure.HandshakeContext(ctx); err != nil {
 		_ = conn.Close()
-		return nil, err
+		return nil, fmt.Errorf("%w: %w", link.ErrUnreachable, err)
 	}
 	return secure, nil
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
-	"fmt"
 	"net"
 	"net/http"
 	"strings"
@@ -42,7 +41,10 @@ func (s *service) withCalls() map[string]func(context.Context, string, int) (str
 	s.routes = func(r *replica) http.Handler {
 		names[r.name] = fleet.Register(r.Fleet, "name", func(_ context.Context, name string, _ int) (string, error) { return name, nil })
 		handler := r.Calls(http.NotFoundHandler())
-		s.await("calls are announced", func() bool { return strings.Contains(fmt.Sprint(s.memberKeys(r.name)), "calls=1") })
+		s.await("calls are announced", func() bool {
+			keys := s.memberKeys(r.name)
+			return len(keys) == 1 && strings.Contains(keys[0].Record.Key, "calls=1")
+		})
 		return handler
 	}
 	return names
@@ -72,10 +74,16 @@ func TestCallChecksTheServersCertificate(t *testing.T) {
 	configure := s.configure
 	s.configure = func(c *fleet.Config[string]) { configure(c); impatient(c) }
 	names := s.withCalls()
-	s.start()
+	_, entry := s.start()
 	_, err := names["entry"](t.Context(), "ann", 0)
 	if failure := new(fleet.CallError); !errors.As(err, &failure) || failure.Outcome != fleet.NotExecuted {
 		t.Fatalf("got %v, want a call that was not executed", err)
 	}
 	s.want(err.Error(), "", "certificate")
+	var metrics strings.Builder
+	err = entry.WriteMetrics(&metrics)
+	_, count, found := strings.Cut(metrics.String(), `forward_failures_total{fleet="svc",reason="unreachable"} `)
+	if err != nil || !found || strings.HasPrefix(count, "0") {
+		t.Errorf("the failure is not counted as unreachable (error %v)", err)
+	}
 }
