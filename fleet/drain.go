@@ -2,6 +2,7 @@ package fleet
 
 import (
 	"context"
+	"time"
 
 	"example.com/tenure/internal/fleet/task"
 )
@@ -9,6 +10,9 @@ import (
 // Drain hands every tenant over to the other replicas, and returns when this one has
 // none. The replica keeps serving and forwarding requests. Stop the server afterwards,
 // and then call [Fleet.Close].
+//
+// With Config.Addr, Drain finally waits until no replica has forwarded a request to this
+// one for 100 ms, but at most 1 s.
 //
 // Tenants that no replica can take are closed and released. So are the remaining ones
 // if none has moved for longer than a Warm may take. For a tenant whose Open, Close or
@@ -23,7 +27,27 @@ func (f *Fleet[T]) Drain(ctx context.Context) error {
 	f.tenants.BeginDrain(ctx)
 	f.leave()
 	defer f.markDrained()
-	return f.tenants.Drain(ctx)
+	err := f.tenants.Drain(ctx)
+	if f.cfg.Addr != "" {
+		f.awaitLull(ctx)
+	}
+	return err
+}
+
+// awaitLull waits for forwarded requests to cease. Other replicas learn of the last move
+// a moment late, and cannot repeat a request that meets a closing connection.
+func (f *Fleet[T]) awaitLull(ctx context.Context) {
+	for range 10 {
+		f.peers.forwardedLate.Store(false)
+		select {
+		case <-time.After(2 * longestPause): // a declined request returns within one pause
+		case <-ctx.Done():
+			return
+		}
+		if !f.peers.forwardedLate.Load() {
+			return
+		}
+	}
 }
 
 // leave tells the others that this replica leaves. It doesn't wait. From now on

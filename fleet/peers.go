@@ -22,6 +22,8 @@ type peers struct {
 	listens     atomic.Bool // Listener has been called, so Addr is a TCP address
 	servesHTTP  atomic.Bool // Handle has been called, so Addr speaks HTTP
 	lastWarning atomic.Pointer[time.Time]
+
+	forwardedLate atomic.Bool // a forwarded request has arrived while this replica leaves
 }
 
 // initPeers runs in Join, before the replica announces itself.

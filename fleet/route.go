@@ -89,6 +89,9 @@ func (f *Fleet[T]) Route(ctx context.Context, c Call[T]) (outcome Outcome, err e
 	if err := f.syncCaller(ctx, c.Tenant); err != nil {
 		return NotExecuted, err
 	}
+	if !c.forwards() && f.leaves() {
+		f.peers.forwardedLate.Store(true)
+	}
 	q, began := &local.Query{Tenant: c.Tenant, Route: c.Method, Create: c.create}, time.Now()
 	if c.exchange != nil {
 		q.Entry = c.exchange.Entry

@@ -115,8 +115,8 @@ func closeUnusedAtShutdown(server *http.Server) {
 	})
 }
 
-// awaitLull waits briefly for requests to cease. Other replicas learn of the last move
-// a moment late, and cannot repeat a request that meets a closing connection.
+// awaitLull waits briefly for the clients' requests to cease, because a request that meets
+// a closing connection fails. Drain has done the same for the other replicas' requests.
 func (r *Replica) awaitLull(ctx context.Context) {
 	for range 10 {
 		if seen := r.lateRequests.Load(); !sleep(ctx, 100*time.Millisecond) || r.lateRequests.Load() == seen {

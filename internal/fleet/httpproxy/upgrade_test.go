@@ -30,7 +30,7 @@ func TestRollingUpgrade(t *testing.T) {
 	var addrs []string
 	var stops []func() error
 	start := func(release string, i int) {
-		cmd := exec.CommandContext(t.Context(), filepath.Join(*binaries, release), cluster, fmt.Sprint("r", i))
+		cmd := exec.CommandContext(t.Context(), filepath.Join(*binaries, release), cluster, fmt.Sprint("r", i), release)
 		cmd.Stderr = os.Stderr
 		in, out := must(cmd.StdinPipe()), must(cmd.StdoutPipe())
 		var addr string

@@ -11,6 +11,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"time"
 
 	"example.com/tenure/client"
 	"example.com/tenure/fleet"
@@ -42,7 +43,11 @@ func main() {
 	go server.Serve(l)
 	fmt.Println(l.Addr())
 	_, err = io.Copy(io.Discard, os.Stdin)
-	check(errors.Join(err, f.Drain(ctx), server.Shutdown(ctx), f.Close(), cluster.Close()))
+	check(errors.Join(err, f.Drain(ctx)))
+	if os.Args[3] == "previous" { // its Drain does not wait for the others to learn of the last move
+		time.Sleep(200 * time.Millisecond)
+	}
+	check(errors.Join(server.Shutdown(ctx), f.Close(), cluster.Close()))
 }
 
 func check(err error) {
