@@ -12,7 +12,7 @@ import (
 // and then call [Fleet.Close].
 //
 // With Config.Addr, Drain finally waits until no replica has forwarded a request to this
-// one for 100 ms, but at most 1 s.
+// one for 100 ms, but at most 1 s. Cancelling ctx ends this wait without an error.
 //
 // Tenants that no replica can take are closed and released. So are the remaining ones
 // if none has moved for longer than a Warm may take. For a tenant whose Open, Close or
@@ -38,13 +38,13 @@ func (f *Fleet[T]) Drain(ctx context.Context) error {
 // a moment late, and cannot repeat a request that meets a closing connection.
 func (f *Fleet[T]) awaitLull(ctx context.Context) {
 	for range 10 {
-		f.peers.forwardedLate.Store(false)
+		seen := f.peers.forwardedLate.Load()
 		select {
 		case <-time.After(2 * longestPause): // a declined request returns within one pause
 		case <-ctx.Done():
 			return
 		}
-		if !f.peers.forwardedLate.Load() {
+		if f.peers.forwardedLate.Load() == seen {
 			return
 		}
 	}

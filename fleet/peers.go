@@ -23,7 +23,7 @@ type peers struct {
 	servesHTTP  atomic.Bool // Handle has been called, so Addr speaks HTTP
 	lastWarning atomic.Pointer[time.Time]
 
-	forwardedLate atomic.Bool // a forwarded request has arrived while this replica leaves
+	forwardedLate atomic.Uint64 // counts the forwarded requests that arrive while this replica leaves
 }
 
 // initPeers runs in Join, before the replica announces itself.
