@@ -65,13 +65,30 @@ func take() (addr string, mark net.Listener, err error) {
 		if mark, err = listen(port + count); err != nil {
 			continue
 		}
-		free, failed := listen(port)
-		if err = failed; err == nil {
-			return free.Addr().String(), mark, free.Close()
+		if addr, err = probe(port); err == nil {
+			return addr, mark, nil
 		}
 		_ = mark.Close()
 	}
 	return "", nil, err
+}
+
+// probe returns the port's address if the caller can listen there.
+func probe(port int) (addr string, err error) {
+	l, err := listen(port)
+	if err != nil {
+		return "", err
+	}
+	addr = l.Addr().String()
+	if err := l.Close(); err != nil {
+		return "", err
+	}
+	// A child process that was forked meanwhile keeps the listener open until its exec.
+	if conn, err := net.Dial("tcp", addr); err == nil {
+		_ = conn.Close() // nothing was sent
+		return "", fmt.Errorf("%s still accepts connections", addr)
+	}
+	return addr, nil
 }
 
 func listen(port int) (net.Listener, error) {
