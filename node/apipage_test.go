@@ -1,6 +1,9 @@
 package node_test
 
 import (
+	"context"
+	"errors"
+	"fmt"
 	"os"
 	"os/exec"
 	"regexp"
@@ -16,6 +19,20 @@ func TestAPIPage(t *testing.T) {
 	if _, err := exec.LookPath("curl"); err != nil {
 		t.Skip("curl is not installed")
 	}
+	// The shell starts before the parallel tests do. Between fork and exec it holds this
+	// process's listeners, so a node that restarted meanwhile would find its port in use.
+	running, kill := context.WithCancel(t.Context())
+	defer kill()
+	var got strings.Builder
+	shell := exec.CommandContext(running, "bash", "-c", `eval "$(cat)"`)
+	shell.Env, shell.Stdout = append(os.Environ(), "watch="+t.TempDir()+"/watch"), &got
+	commands, err := shell.StdinPipe()
+	if err == nil {
+		err = shell.Start()
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
 	t.Parallel()
 	page, err := os.ReadFile("../docs/reference/http-api.md")
 	if err != nil {
@@ -24,7 +41,7 @@ func TestAPIPage(t *testing.T) {
 	_, text, _ := strings.Cut(string(page), "A=127.0.0.1:7400\n```\n") // the cluster is this test's own
 	text, _, _ = strings.Cut(text, "\n## Request format")
 	c := newClusterWith(t, 3, func(cfg *node.Config) { cfg.ElectionTimeout = 2 * time.Second }) // n1 leads throughout
-	ctx := within(t, time.Minute)
+	context.AfterFunc(within(t, time.Minute), kill)
 	c.handOver("n1")
 
 	var script, want strings.Builder
@@ -42,13 +59,11 @@ func TestAPIPage(t *testing.T) {
 			script.WriteString(block[2] + "\n")
 		}
 	}
-	shell := exec.CommandContext(ctx, "bash", "-c", script.String())
-	shell.Env = append(os.Environ(), "A="+c.nodes["n1"].Addr(), "watch="+t.TempDir()+"/watch")
-	got, err := shell.Output()
-	if err != nil {
+	_, err = fmt.Fprintf(commands, "A=%s\n%s", c.nodes["n1"].Addr(), &script)
+	if err := errors.Join(err, commands.Close(), shell.Wait()); err != nil {
 		t.Fatal(err)
 	}
-	answers, documented := strings.Split(string(got), "\n"), strings.Split(want.String(), "\n")
+	answers, documented := strings.Split(got.String(), "\n"), strings.Split(want.String(), "\n")
 	for i := range min(len(answers), len(documented)) {
 		if withoutChance(answers[i]) != withoutChance(documented[i]) {
 			t.Fatalf("answer %d is\n%s\nnot\n%s", i+1, answers[i], documented[i])

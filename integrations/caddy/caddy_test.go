@@ -3,7 +3,6 @@ package caddy_test
 import (
 	"context"
 	"encoding/json"
-	"net"
 	"testing"
 	"time"
 
@@ -13,17 +12,13 @@ import (
 	"github.com/caddyserver/certmagic"
 
 	tenurecaddy "example.com/tenure/integrations/caddy"
+	"example.com/tenure/internal/freeport"
 	"example.com/tenure/node"
 )
 
 // Two Caddys that share a folder lock in the cluster, as a Caddyfile says.
 func TestModule(t *testing.T) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	addr := l.Addr().String()
-	l.Close()
+	addr := freeport.For(t)
 	n, err := node.Open(t.Context(), node.Config{ID: "n1", Listen: addr, Storage: node.MemoryStorage(), Peers: []node.Peer{{ID: "n1", Addr: addr}}})
 	if err != nil {
 		t.Fatal(err)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"net"
 	"os"
 	"strings"
 	"testing"
@@ -15,6 +14,7 @@ import (
 
 	"example.com/tenure/auth"
 	tenurecaddy "example.com/tenure/integrations/caddy"
+	"example.com/tenure/internal/freeport"
 	"example.com/tenure/node"
 )
 
@@ -38,10 +38,7 @@ func TestLockOverTLS(t *testing.T) {
 	}
 	files, err := auth.Files("nodes.crt", "nodes.key", "ca.crt")
 	check(t, err)
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	check(t, err)
-	addr := l.Addr().String()
-	l.Close()
+	addr := freeport.For(t)
 	n, err := node.Open(t.Context(), node.Config{
 		ID: "n1", Listen: addr, Storage: node.MemoryStorage(), Peers: []node.Peer{{ID: "n1", Addr: addr}},
 		TLS: &auth.TLS{Credentials: files, NodeName: "nodes"},

@@ -7,7 +7,6 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
@@ -25,6 +24,7 @@ import (
 	"example.com/tenure"
 	"example.com/tenure/fleet"
 	"example.com/tenure/holder"
+	"example.com/tenure/internal/freeport"
 	"example.com/tenure/node"
 )
 
@@ -218,12 +218,7 @@ func generateLoad(ctx context.Context, replicas ...*fleet.Fleet[int]) (stop func
 }
 
 func openNode(t *testing.T, ctx context.Context) *node.Node {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	addr := l.Addr().String()
-	l.Close()
+	addr := freeport.For(t)
 	n, err := node.Open(ctx, node.Config{ID: "n1", Listen: addr, Peers: []node.Peer{{ID: "n1", Addr: addr}}, Storage: node.MemoryStorage()})
 	if err != nil {
 		t.Fatal(err)
