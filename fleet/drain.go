@@ -2,7 +2,6 @@ package fleet
 
 import (
 	"context"
-	"time"
 
 	"example.com/tenure/internal/fleet/task"
 )
@@ -29,25 +28,11 @@ func (f *Fleet[T]) Drain(ctx context.Context) error {
 	defer f.markDrained()
 	err := f.tenants.Drain(ctx)
 	if f.cfg.Addr != "" {
-		f.awaitLull(ctx)
+		// Other replicas learn of the last move a moment late. A request that this one
+		// declined returns within one pause.
+		f.peers.forwarded.Await(ctx, 2*longestPause)
 	}
 	return err
-}
-
-// awaitLull waits for forwarded requests to cease. Other replicas learn of the last move
-// a moment late, and cannot repeat a request that meets a closing connection.
-func (f *Fleet[T]) awaitLull(ctx context.Context) {
-	for range 10 {
-		seen := f.peers.forwardedLate.Load()
-		select {
-		case <-time.After(2 * longestPause): // a declined request returns within one pause
-		case <-ctx.Done():
-			return
-		}
-		if f.peers.forwardedLate.Load() == seen {
-			return
-		}
-	}
 }
 
 // leave tells the others that this replica leaves. It doesn't wait. From now on

@@ -9,6 +9,7 @@ import (
 
 	"example.com/tenure/internal/fleet/httpproxy"
 	"example.com/tenure/internal/fleet/link"
+	"example.com/tenure/internal/fleet/task"
 )
 
 // advertAttr is the parameter of the member key that holds a [link.Advert].
@@ -23,7 +24,7 @@ type peers struct {
 	servesHTTP  atomic.Bool // Handle has been called, so Addr speaks HTTP
 	lastWarning atomic.Pointer[time.Time]
 
-	forwardedLate atomic.Uint64 // counts the forwarded requests that arrive while this replica leaves
+	forwarded task.Lull // interrupted by each request that is forwarded here while this replica leaves
 }
 
 // initPeers runs in Join, before the replica announces itself.

@@ -90,7 +90,7 @@ func (f *Fleet[T]) Route(ctx context.Context, c Call[T]) (outcome Outcome, err e
 		return NotExecuted, err
 	}
 	if !c.forwards() && f.leaves() {
-		f.peers.forwardedLate.Add(1)
+		f.peers.forwarded.Interrupt()
 	}
 	q, began := &local.Query{Tenant: c.Tenant, Route: c.Method, Create: c.create}, time.Now()
 	if c.exchange != nil {

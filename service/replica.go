@@ -37,6 +37,7 @@ import (
 	"example.com/tenure/internal/fleet/alarm"
 	"example.com/tenure/internal/fleet/httpproxy"
 	"example.com/tenure/internal/fleet/link"
+	"example.com/tenure/internal/fleet/task"
 	"example.com/tenure/internal/logqueue"
 	"example.com/tenure/internal/settings"
 	"example.com/tenure/internal/sqlitehook"
@@ -71,7 +72,7 @@ type Replica struct {
 	fail              context.CancelCauseFunc
 	background        sync.WaitGroup
 	unready           atomic.Pointer[string] // the reason, or nil
-	lateRequests      atomic.Uint64          // counts requests during the shutdown
+	lateRequests      task.Lull              // interrupted by each request during the shutdown
 	overdue           atomic.Bool            // the shutdown has exceeded its timeout
 	close, closeFleet func() error           // each runs once
 

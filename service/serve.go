@@ -87,7 +87,7 @@ func (r *Replica) Serve(ctx context.Context, handler http.Handler) error {
 func (r *Replica) closeWhenUnready(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		if r.unready.Load() != nil {
-			r.lateRequests.Add(1)
+			r.lateRequests.Interrupt()
 			local, _ := req.Context().Value(http.LocalAddrContextKey).(net.Addr)
 			if !r.fleet.FromReplica(local) && req.Header.Get("Upgrade") == "" {
 				w.Header().Set("Connection", "close")
@@ -115,16 +115,6 @@ func closeUnusedAtShutdown(server *http.Server) {
 	})
 }
 
-// awaitLull waits briefly for the clients' requests to cease, because a request that meets
-// a closing connection fails. Drain has done the same for the other replicas' requests.
-func (r *Replica) awaitLull(ctx context.Context) {
-	for range 10 {
-		if seen := r.lateRequests.Load(); !sleep(ctx, 100*time.Millisecond) || r.lateRequests.Load() == seen {
-			return
-		}
-	}
-}
-
 func (r *Replica) shutDown(server *http.Server, cause error) error {
 	timeout := r.options.ShutdownTimeout
 	ctx, cancel := context.WithTimeout(context.Background(), timeout-timeout/closeShare)
@@ -133,7 +123,7 @@ func (r *Replica) shutDown(server *http.Server, cause error) error {
 	if r.canHandOver(cause) {
 		time.Sleep(r.options.ShutdownDelay)
 		drainErr = r.fleet.Drain(ctx)
-		r.awaitLull(ctx)
+		r.lateRequests.Await(ctx, 100*time.Millisecond) // Drain waited only for those of other replicas
 		if err := server.Shutdown(ctx); err != nil {
 			stopErr = fmt.Errorf("wait for running requests: %w", err)
 		}
