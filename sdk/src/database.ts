@@ -1,4 +1,5 @@
-import SQLite from "better-sqlite3";
+import type SQLite from "better-sqlite3";
+import { openFile } from "./driver.js";
 import { InvalidError } from "./errors.js";
 import { migrate } from "./schema.js";
 
@@ -40,7 +41,7 @@ export class Database {
   readonly #prepared = new WeakMap<TemplateStringsArray, SQLite.Statement>();
 
   constructor(path: string, migrations: readonly string[]) {
-    this.#db = new SQLite(path, { fileMustExist: true });
+    this.#db = openFile(path);
     try {
       this.#db.pragma("synchronous = OFF"); // the file is only a cache
       migrate(this.#db, migrations);
