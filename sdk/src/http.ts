@@ -57,9 +57,11 @@ export async function send(
   if (head) body?.cancel().catch(() => {}); // Node.js would discard it without backpressure, even an endless one
   if (head || !body) return void res.end();
   // A body that is ready leaves with its headers, so that the host does not take it for a stream.
-  res.cork();
+  // On Node.js 22 and 24, res.cork would put the end of a chunked body before its chunks.
+  const { socket } = res;
+  socket?.cork();
   res.flushHeaders();
-  const flush = setImmediate(() => res.uncork());
+  const flush = setImmediate(() => socket?.uncork());
   const reader = body.getReader();
   const cancel = AsyncResource.bind(() => void reader.cancel().catch(() => {})); // it runs the tenant's code
   res.once("close", cancel); // also while it waits for a piece

@@ -54,6 +54,7 @@ const router = new Hono<{ Bindings: User }>()
     };
     return new Response(new ReadableStream({ start, cancel: () => console.log("stream cancelled") }));
   })
+  .post("/bytes/:count", (c) => c.text("x".repeat(Number(c.req.param("count")))))
   .post("/wrong-length", () => new Response("zoë", { headers: { "Content-Length": "3" } }))
   .post("/farewell", (c) => {
     const start = (stream: ReadableStreamDefaultController) =>

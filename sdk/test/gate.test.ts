@@ -122,6 +122,14 @@ it("holds the end of a stream, and sends no piece of a closed instance", async (
   bench.passed = true;
 });
 
+it("sends whole bodies of any size", async (t) => {
+  const { bench, send } = await start(t);
+  for (const size of [0, 5, 10_000, 200_000, 5_000_000]) {
+    assert.equal((await text(await send("POST", `/a/bytes/${size}`))).length, size);
+  }
+  bench.passed = true;
+});
+
 // The host uses the connection for other tenants once the response looks complete.
 it("ends a response where its headers say", async (t) => {
   const { bench, app, send } = await start(t);
