@@ -29,6 +29,9 @@ const variable = "TENURE_LAST_WILL"
 // standard error and returns, and the service runs without a parent. If the nodes use
 // TLS, pass credentials with the [auth.Lease] role.
 func Main(secure ...*auth.TLS) {
+	if os.Getenv(owners.NodeVariable) != "" {
+		return
+	}
 	if text := os.Getenv(variable); text != "" {
 		if fd, err := strconv.Atoi(text); err == nil {
 			serve(fd)

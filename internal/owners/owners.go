@@ -16,6 +16,11 @@ import (
 	"time"
 )
 
+// NodeVariable is set in the environment of a child that only runs its parent's node.
+// Such a process has none of the program's gates, so its exit proves nothing, and
+// package lastwill must not call [Enable] in it.
+const NodeVariable = "TENURE_NODE_CHILD"
+
 // A Message tells the parent something new. One field is set, or Cluster and
 // Addrs.
 type Message struct {

@@ -1,0 +1,128 @@
+// Package embedded embeds a lease cluster in a program with one call. It opens a node, a
+// holder and locks, and closes them in the right order.
+//
+//	r, err := embedded.Open(ctx, embedded.Config{Node: nodeConfig})
+//	defer r.Close()
+//	ctx, unlock, err := r.Locks().Lock(ctx, "reports/2026-12")
+//
+// Go does not favor the node's goroutines. If a majority of the replicas can be busy
+// computing at the same time, run the node in a child process of the same binary:
+//
+//	func main() {
+//		child := embedded.Main(config) // the first line
+//		r, err := child.Open(ctx)
+//
+// docs/guides/embedding.md is the guide.
+package embedded
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"sync"
+
+	"github.com/hashicorp/go-hclog"
+
+	"example.com/tenure"
+	"example.com/tenure/holder"
+	"example.com/tenure/lock"
+	"example.com/tenure/node"
+)
+
+// A Config describes one replica.
+type Config struct {
+	// Node describes the replica's node. A nil Logger writes warnings to standard error.
+	Node node.Config
+	// Holder is optional. Its Store must be nil, and its Replica and Logger default to
+	// the node's ID and Logger.
+	Holder holder.Config
+}
+
+func (c Config) resolve() (Config, error) {
+	if c.Holder.Store != nil {
+		return c, &tenure.InvalidError{Field: "holder.store", Value: "set", Bound: "nil, because the replica's own node is the store"}
+	}
+	if c.Node.Logger == nil {
+		c.Node.Logger = hclog.New(&hclog.LoggerOptions{Name: "tenure", Level: hclog.Warn})
+	}
+	c.Holder.Replica = cmp.Or(c.Holder.Replica, c.Node.ID)
+	c.Holder.Logger = cmp.Or(c.Holder.Logger, c.Node.Logger)
+	c.Holder.TTL = cmp.Or(c.Holder.TTL, holder.DefaultTTL)
+	return c, nil
+}
+
+// A Cluster is the replica's node, or a client if the node runs in a child process.
+type Cluster interface {
+	tenure.Store
+	Get(ctx context.Context, key string) (tenure.View, error)
+	List(ctx context.Context, l tenure.Listing) (tenure.Page, error)
+	Watch(o tenure.WatchOptions) (tenure.Watch, error)
+}
+
+// A running is a node in this process or in a child.
+type running interface {
+	Done() <-chan struct{}
+	Err() error
+	Close() error
+}
+
+// A Replica is a node with its holder and locks. Its methods are safe for concurrent use.
+type Replica struct {
+	node    running
+	cluster Cluster
+	holder  *holder.Holder
+	close   func() error
+}
+
+// Open starts a replica whose node runs in this process. It does not wait for the other
+// replicas: calls on the holder and the locks wait until the cluster has a leader. ctx
+// limits only Open. An invalid configuration is a [*tenure.InvalidError].
+func Open(ctx context.Context, cfg Config) (*Replica, error) {
+	cfg, err := cfg.resolve()
+	if err != nil {
+		return nil, err
+	}
+	m, err := openMember(ctx, cfg)
+	if err != nil {
+		return nil, err
+	}
+	return newReplica(m, m.Node, cfg.Holder)
+}
+
+// newReplica closes n if it fails.
+func newReplica(n running, cluster Cluster, cfg holder.Config) (*Replica, error) {
+	cfg.Store = cluster
+	h, err := holder.New(cfg)
+	if err != nil {
+		return nil, errors.Join(err, n.Close())
+	}
+	closeAll := func() error {
+		releaseErr := h.Close(context.Background())
+		return errors.Join(releaseErr, n.Close())
+	}
+	return &Replica{node: n, cluster: cluster, holder: h, close: sync.OnceValue(closeAll)}, nil
+}
+
+// Holder returns the holder of the replica's leases.
+func (r *Replica) Holder() *holder.Holder { return r.holder }
+
+// Locks returns locks and elections that use the replica's holder.
+func (r *Replica) Locks() *lock.Locks { return lock.New(r.holder) }
+
+// Cluster returns the holder's store, which can also read and watch keys.
+func (r *Replica) Cluster() Cluster { return r.cluster }
+
+// Done is closed when the node has failed or was closed, or when its process has exited.
+// The node does not restart, so finish the running work, call Close and exit.
+func (r *Replica) Done() <-chan struct{} { return r.node.Done() }
+
+// Err returns why the node stopped, as [node.Node.Err] does. It is nil until then.
+func (r *Replica) Err() error { return r.node.Err() }
+
+// Close closes all gates, releases the leases and locks, and stops the node. If the other
+// replicas would have no majority without this node, it first waits up to one TTL for them
+// to close too. All replicas can therefore stop together.
+//
+// Without a majority, Close returns an error after one TTL, when the leases have expired.
+// It can be called more than once.
+func (r *Replica) Close() error { return r.close() }

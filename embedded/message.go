@@ -1,0 +1,70 @@
+package embedded
+
+import (
+	"errors"
+	"slices"
+
+	"github.com/hashicorp/go-hclog"
+
+	"example.com/tenure"
+	"example.com/tenure/node"
+)
+
+// A message goes from the child to its parent, as JSON. It has one field set. Both
+// processes run the same binary, so the format has no version.
+type message struct {
+	Log     *logLine
+	Opened  *location
+	Stopped *stopped
+}
+
+type logLine struct {
+	Name    string
+	Level   hclog.Level
+	Message string
+	Args    []any // as hclog defines them
+}
+
+// A location is where the child's node listens and keeps its data.
+type location struct {
+	Addr string
+	Dir  string // absolute, or empty without Config.Dir
+}
+
+// A stopped is the child's last message.
+type stopped struct {
+	Cause    *childError // from opening the node, or from Node.Err
+	CloseErr *childError
+}
+
+// sentinels are the errors of a node that errors.Is also finds in the parent.
+var sentinels = []error{node.ErrClosed, node.ErrRemoved, node.ErrSuperseded, node.ErrStaleCopy}
+
+// A childError is an error that has crossed the pipe.
+type childError struct {
+	Text     string
+	Sentinel int // an index of sentinels, or -1
+	Invalid  *tenure.InvalidError
+}
+
+func describe(err error) *childError {
+	if err == nil {
+		return nil
+	}
+	e := &childError{Text: err.Error()}
+	e.Sentinel = slices.IndexFunc(sentinels, func(sentinel error) bool { return errors.Is(err, sentinel) })
+	errors.As(err, &e.Invalid)
+	return e
+}
+
+func (e *childError) Error() string { return e.Text }
+
+func (e *childError) Unwrap() error {
+	switch {
+	case e.Sentinel >= 0:
+		return sentinels[e.Sentinel]
+	case e.Invalid != nil:
+		return e.Invalid
+	}
+	return nil
+}

@@ -1,0 +1,144 @@
+package embedded
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"runtime"
+	"time"
+
+	"example.com/tenure/internal/logqueue"
+	"example.com/tenure/internal/owners"
+	"example.com/tenure/node"
+)
+
+// exitTimeout is how long a child may take to exit, in addition to the TTL for which
+// it may wait for other replicas. It is then killed.
+const exitTimeout = 10 * time.Second
+
+// A process is the child that runs the node, as its parent sees it. The parent reads
+// messages from one pipe, and closes another to stop the child.
+type process struct {
+	cmd    *exec.Cmd
+	log    *logqueue.Logger
+	ttl    time.Duration
+	stop   *os.File
+	opened chan location
+	exited chan struct{}
+	result stopped // valid once exited is closed
+}
+
+func startProcess(c command, log *logqueue.Logger, ttl time.Duration) (*process, error) {
+	cmd, err := c.again()
+	if err != nil {
+		return nil, err
+	}
+	childStop, stop, err := os.Pipe()
+	if err != nil {
+		return nil, err
+	}
+	defer childStop.Close()
+	messages, childMessages, err := os.Pipe()
+	if err != nil {
+		return nil, errors.Join(err, stop.Close())
+	}
+	defer childMessages.Close()
+	cmd.Env = append(cmd.Env, owners.NodeVariable+"=1")
+	cmd.Stderr = os.Stderr // for a panic
+	cmd.ExtraFiles = []*os.File{childStop, childMessages}
+
+	p := &process{cmd: cmd, log: log, ttl: ttl, stop: stop, opened: make(chan location, 1), exited: make(chan struct{})}
+	started := make(chan error)
+	go func() {
+		// The kernel kills the child when the thread that started it exits.
+		runtime.LockOSThread()
+		defer runtime.UnlockOSThread()
+		err := cmd.Start()
+		started <- err
+		if err == nil {
+			p.supervise(messages)
+		}
+	}()
+	if err := <-started; err != nil {
+		return nil, errors.Join(err, stop.Close(), messages.Close())
+	}
+	return p, nil
+}
+
+// supervise handles the child's messages until it exits.
+func (p *process) supervise(messages *os.File) {
+	defer close(p.exited)
+	defer messages.Close()
+	decoder := json.NewDecoder(messages)
+	decoder.UseNumber()
+	for p.result.Cause == nil {
+		var m message
+		if decoder.Decode(&m) != nil {
+			break
+		}
+		switch {
+		case m.Log != nil:
+			p.log.ResetNamed(m.Log.Name).Log(m.Log.Level, m.Log.Message, m.Log.Args...)
+		case m.Opened != nil:
+			p.opened <- *m.Opened
+		case m.Stopped != nil:
+			p.result = *m.Stopped
+		}
+	}
+	err := p.cmd.Wait()
+	if p.result.Cause == nil {
+		err = cmp.Or(err, errors.New("exit status 0"))
+		p.result.Cause = describe(fmt.Errorf("the node's process %d exited: %w", p.cmd.Process.Pid, err))
+		p.log.Error("the node's process exited unexpectedly", "error", err)
+	}
+}
+
+// awaitOpen waits until the child has opened the node. After an error, the child has exited.
+func (p *process) awaitOpen(ctx context.Context) (location, error) {
+	select {
+	case at := <-p.opened:
+		return at, nil
+	case <-p.exited:
+		return location{}, errors.Join(p.Err(), p.Close())
+	case <-ctx.Done():
+		_ = p.cmd.Process.Kill() // it fails only if the child has exited
+		return location{}, errors.Join(fmt.Errorf("start the node's process: %w", ctx.Err()), p.Close())
+	}
+}
+
+// Done is closed when the child has exited.
+func (p *process) Done() <-chan struct{} { return p.exited }
+
+// Err returns why the child has exited, or nil.
+func (p *process) Err() error {
+	select {
+	case <-p.exited:
+		return p.result.Cause
+	default:
+		return nil
+	}
+}
+
+// Close asks the child to close the node, and waits until it has exited.
+func (p *process) Close() error {
+	defer p.log.Flush(time.Second)
+	_ = p.stop.Close() // nothing was written
+	limit := p.ttl + exitTimeout
+	select {
+	case <-p.exited:
+	case <-time.After(limit):
+		_ = p.cmd.Process.Kill() // it fails only if the child has exited
+		<-p.exited
+		if !errors.Is(p.result.Cause, node.ErrClosed) {
+			return fmt.Errorf("close the node: its process did not exit within %v, and was killed", limit)
+		}
+	}
+	if p.result.CloseErr != nil {
+		return p.result.CloseErr
+	}
+	return nil
+}

@@ -1,0 +1,86 @@
+package embedded
+
+import (
+	"context"
+	"encoding/json"
+	"io"
+	"os"
+	"path/filepath"
+	"sync"
+
+	"github.com/hashicorp/go-hclog"
+
+	"example.com/tenure/internal/owners"
+)
+
+// The child inherits its two pipes under these descriptors.
+const (
+	stopDescriptor     = 3
+	messagesDescriptor = 4
+)
+
+// serveParent is the child's main function. It returns the exit code.
+func serveParent(config func() (Config, error)) int {
+	becomeChild()
+	_ = os.Unsetenv(owners.NodeVariable) // a program that config starts is no node
+	out := &outbox{encoder: json.NewEncoder(os.NewFile(messagesDescriptor, "messages"))}
+	m, err := openForParent(config, out)
+	if err != nil {
+		out.send(message{Stopped: &stopped{Cause: describe(err)}})
+		return 1
+	}
+	stop := make(chan struct{})
+	go func() {
+		_, _ = io.Copy(io.Discard, os.NewFile(stopDescriptor, "stop")) // until the parent closes it
+		close(stop)
+	}()
+	select {
+	case <-stop:
+	case <-m.Done():
+	}
+	closeErr := m.Close()
+	out.send(message{Stopped: &stopped{Cause: describe(m.Err()), CloseErr: describe(closeErr)}})
+	return 0
+}
+
+func openForParent(config func() (Config, error), out *outbox) (*member, error) {
+	cfg, err := load(config)
+	if err != nil {
+		return nil, err
+	}
+	var at location
+	if cfg.Node.Dir != "" {
+		at.Dir, err = filepath.Abs(cfg.Node.Dir)
+		if err != nil {
+			return nil, err
+		}
+	}
+	log := hclog.NewInterceptLogger(&hclog.LoggerOptions{Name: cfg.Node.Logger.Name(), Level: cfg.Node.Logger.GetLevel(), Output: io.Discard})
+	log.RegisterSink(out)
+	cfg.Node.Logger = log
+	m, err := openMember(context.Background(), cfg)
+	if err != nil {
+		return nil, err
+	}
+	at.Addr = m.Addr()
+	out.send(message{Opened: &at})
+	return m, nil
+}
+
+// An outbox sends messages to the parent. It blocks while the parent does not read, which
+// does not stop the node, because the member logs through a queue.
+type outbox struct {
+	mu      sync.Mutex
+	encoder *json.Encoder
+}
+
+func (o *outbox) send(m message) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	_ = o.encoder.Encode(m) // if the parent is gone, this process is about to exit
+}
+
+// Accept implements [hclog.SinkAdapter].
+func (o *outbox) Accept(name string, level hclog.Level, msg string, args ...any) {
+	o.send(message{Log: &logLine{Name: name, Level: level, Message: msg, Args: args}})
+}
