@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -54,6 +55,9 @@ The exit code is 1 if a key is damaged or fails, after all others were handled.
 }
 
 const storeVariable = "TENURE_STORE"
+
+// monthPattern matches a year and a month that cannot be a bookmark, which has no leading zero.
+var monthPattern = regexp.MustCompile(`^\d{4}-0\d$`)
 
 // A dataCall is one call of 'tenure data'.
 type dataCall struct {
@@ -129,14 +133,16 @@ func prepareData(c *call) action {
 	c.add(flagRow{name: "at", value: "TIME", usage: `export, restore: a bookmark, 03:12, "2025-01-31 03:12", RFC 3339 or "90m ago"`}, func(text string) (err error) {
 		if d.at = (durable.Point{Bookmark: strings.TrimSpace(text)}); !bookmarkPattern.MatchString(d.at.Bookmark) {
 			d.at.Bookmark = ""
-			d.at.Time, err = input.Time("at", text, time.Now())
+			d.at.Time, err = c.instant("at", text)
 			later, _ := input.Time("at", text, time.Now().Add(time.Millisecond))
 			d.relative = !later.Equal(d.at.Time)
+		} else if monthPattern.MatchString(d.at.Bookmark) {
+			err = invalid("at", strconv.Quote(text), "a complete date, such as "+d.at.Bookmark+"-01")
 		}
 		return err
 	})
 	c.add(flagRow{name: "changed-before", value: "TIME", usage: "restore --all, --tenants: keep tenants that first changed after this time"}, func(text string) (err error) {
-		d.changedBefore, err = input.Time("changed_before", text, time.Now())
+		d.changedBefore, err = c.instant("changed_before", text)
 		return err
 	})
 	d.history = c.toggle("history", "show: list the key's recoverable states, newest first")

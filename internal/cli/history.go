@@ -7,12 +7,10 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"example.com/tenure"
 	"example.com/tenure/internal/history"
 	"example.com/tenure/internal/httpapi"
-	"example.com/tenure/internal/input"
 )
 
 var historyVerb = verb{
@@ -38,7 +36,7 @@ func prepareHistory(c *call) action {
 	var q history.Query
 	key := c.key()
 	c.add(flagRow{name: "at", value: "TIME", usage: `show the owner at a time: 03:12, "2025-01-31 03:12", RFC 3339 or "90m ago"`}, func(text string) (err error) {
-		q.At, err = input.Time("at", text, time.Now())
+		q.At, err = c.instant("at", text)
 		return err
 	})
 	c.add(flagRow{name: "before", value: "INDEX", usage: "only changes before this log index, to continue a listing"}, func(text string) (err error) {

@@ -2,7 +2,7 @@ package input
 
 import (
 	"cmp"
-	"math"
+	"fmt"
 	"regexp"
 	"strconv"
 	"strings"
@@ -23,63 +23,103 @@ func Time(field, text string, now time.Time) (time.Time, error) {
 	return at, nil
 }
 
-var (
-	agoUnit  = regexp.MustCompile(`(\d+(?:\.\d+)?) ?(ms|s(?:ec(?:ond)?s?)?|m(?:in(?:ute)?s?)?|h(?:(?:ou)?rs?)?|d(?:ays?)?|w(?:eeks?)?)`)
-	agoUnits = map[byte]time.Duration{'s': time.Second, 'm': time.Minute, 'h': time.Hour, 'd': 24 * time.Hour, 'w': 7 * 24 * time.Hour}
-	unixTime = regexp.MustCompile(`^@?(\d{10})(?:\.?(\d{3}|\d{6}|\d{9}))?$`)
-	// Only UTC and GMT are accepted by name: other abbreviations are ambiguous.
-	zoneSuffix = regexp.MustCompile(` ?(?:(?:UTC|GMT)?([+-]\d\d:?\d\d)(?: [A-Z]{3,5})?|UTC|GMT|Z)$`)
-)
-
-// parseAgo parses a duration such as "-90m", "2d ago" or "1 hour 5 minutes ago".
-func parseAgo(text string) (ago time.Duration, ok bool) {
-	text = strings.TrimSuffix(strings.ToLower(text), " ago")
-	if ago, err := time.ParseDuration(text); err == nil || text == "now" {
-		return ago.Abs(), true
+// TimeWarning returns a warning if text, which [Time] accepts, has a second likely meaning.
+// Otherwise it returns "".
+func TimeWarning(text string, now time.Time) string {
+	at, ok := parseWallClock(text, now)
+	if !ok {
+		return minutesWarning(capitalM, text)
 	}
-	var sum float64
-	for _, part := range agoUnit.FindAllStringSubmatch(text, -1) {
-		count, _ := strconv.ParseFloat(part[1], 64) // an overflow is infinite, and refused below
-		unit := agoUnits[part[2][0]]
-		if part[2] == "ms" {
-			unit = time.Millisecond
+	_, offset := at.Zone()
+	for _, nearby := range []time.Time{at.Add(-day), at.Add(day)} {
+		_, otherOffset := nearby.Zone()
+		other := at.Add(time.Duration(offset-otherOffset) * time.Second)
+		if !other.Equal(at) && other.Format(time.DateTime) == at.Format(time.DateTime) {
+			return fmt.Sprintf("%s occurs twice, because the clocks were set back, and means %s; the other one is %s",
+				strings.TrimSpace(text), at.Format(time.RFC3339), other.Format(time.RFC3339))
 		}
-		sum, ok = sum+count*float64(unit), true
 	}
-	return time.Duration(sum), ok && sum < math.MaxInt64 && strings.Trim(agoUnit.ReplaceAllString(text, ""), "-, ") == ""
+	return ""
 }
 
+var (
+	unixTime = regexp.MustCompile(`^@?(\d{10})(?:\.(\d{1,9})|(\d{3}|\d{6}|\d{9}))?$`)
+	// Only UTC and GMT are accepted by name everywhere: other abbreviations are ambiguous.
+	zoneSuffix = regexp.MustCompile(` ?(?:(?:UTC|GMT)?([+-]\d\d:?\d\d)(?: [A-Z]{3,5})?|UTC|GMT|Z)$`)
+	// hourOffset matches the zone that PostgreSQL prints, but not the day of a date.
+	hourOffset = regexp.MustCompile(`:\d\d(?:\.\d+)?(?:[AP]M)? ?[+-]\d\d$`)
+	// namedMonth matches a date as date(1) and HTTP write it. The year can follow the time.
+	namedMonth = regexp.MustCompile(`^(?:[A-Z]{3},? )?(?:([A-Z]{3} \d\d?)|(\d\d?) ([A-Z]{3})),?(.*?) (\d{4})\b,?(.*)$`)
+	clocks     = []string{time.TimeOnly, "15:04", "3:04:05PM", "3:04PM", "3PM"}
+)
+
 func parseTime(text string, now time.Time) (time.Time, bool) {
-	if ago, ok := parseAgo(text); ok {
+	length := strings.TrimSuffix(strings.ToLower(text), " ago")
+	if ago, ok := parseLength(length); ok || length == "now" {
 		return now.Add(-ago), true
 	}
 	if unix := unixTime.FindStringSubmatch(text); unix != nil {
 		seconds, _ := strconv.ParseInt(unix[1], 10, 64)
-		nanos, _ := strconv.ParseInt((unix[2] + "000000000")[:9], 10, 64)
+		nanos, _ := strconv.ParseInt((unix[2] + unix[3] + "000000000")[:9], 10, 64)
 		return time.Unix(seconds, nanos), true
 	}
-	text = strings.ToUpper(text)
-	if zone := zoneSuffix.FindStringSubmatch(text); zone != nil {
-		offset, err := time.Parse("-0700", cmp.Or(strings.ReplaceAll(zone[1], ":", ""), "+0000"))
-		if err != nil {
-			return time.Time{}, false
-		}
-		_, seconds := offset.Zone()
-		text, now = strings.TrimSuffix(text, zone[0]), now.In(time.FixedZone("", seconds))
-	}
-	text = strings.Replace(strings.ReplaceAll(text, "/", "-"), " ", "T", 1)
-	for _, layout := range []string{"2006-01-02T15:04:05", "2006-01-02T15:04", time.DateOnly} {
-		if at, err := time.ParseInLocation(layout, text, now.Location()); err == nil {
+	return parseWallClock(text, now)
+}
+
+// parseWallClock parses a date, a time of day or both, with an optional zone.
+func parseWallClock(text string, now time.Time) (time.Time, bool) {
+	text = strings.Join(strings.Fields(strings.ToUpper(text)), " ")
+	text = strings.NewReplacer(" AM", "AM", " PM", "PM", "/", "-").Replace(text)
+	text, zone := cutZone(numericDate(text), now)
+	now = now.In(zone)
+	today, yesterday := now.Format(time.DateOnly), now.AddDate(0, 0, -1).Format(time.DateOnly)
+	text = strings.NewReplacer("TODAY ", today+" ", "YESTERDAY ", yesterday+" ").Replace(text)
+	text = strings.Replace(text, " ", "T", 1)
+	for _, clock := range clocks {
+		layout := time.DateOnly + "T" + clock
+		if at, err := time.ParseInLocation(layout, text, zone); err == nil {
 			return at, true
 		}
-	}
-	for _, layout := range []string{time.TimeOnly, "15:04"} {
-		if at, err := time.ParseInLocation(time.DateOnly+"T"+layout, now.Format(time.DateOnly)+"T"+text, now.Location()); err == nil {
+		if at, err := time.ParseInLocation(layout, today+"T"+text, zone); err == nil {
 			if at.After(now) {
 				at = at.AddDate(0, 0, -1)
 			}
 			return at, true
 		}
 	}
-	return time.Time{}, false
+	at, err := time.ParseInLocation(time.DateOnly, text, zone)
+	return at, err == nil
+}
+
+// numericDate rewrites a date that names its month, and returns other text unchanged.
+func numericDate(text string) string {
+	m := namedMonth.FindStringSubmatch(text)
+	if m == nil {
+		return text
+	}
+	date, err := time.Parse("Jan 2 2006", cmp.Or(m[1], m[3]+" "+m[2])+" "+m[5])
+	if err != nil {
+		return text
+	}
+	return date.Format(time.DateOnly) + m[4] + m[6]
+}
+
+// cutZone removes a zone from the end of text. Without a valid one, it returns now's location.
+func cutZone(text string, now time.Time) (string, *time.Location) {
+	if hourOffset.MatchString(text) {
+		text += "00"
+	}
+	if zone := zoneSuffix.FindStringSubmatch(text); zone != nil {
+		if offset, err := time.Parse("-0700", cmp.Or(strings.ReplaceAll(zone[1], ":", ""), "+0000")); err == nil {
+			_, seconds := offset.Zone()
+			return strings.TrimSuffix(text, zone[0]), time.FixedZone("", seconds)
+		}
+	}
+	for months := range 12 { // the location's own abbreviations, for summer and winter
+		name, seconds := now.AddDate(0, -months, 0).Zone()
+		if rest, ok := strings.CutSuffix(text, " "+strings.ToUpper(name)); ok {
+			return rest, time.FixedZone(name, seconds)
+		}
+	}
+	return text, now.Location()
 }
