@@ -8,17 +8,17 @@ import (
 )
 
 // sizePattern requires a unit, because a bare number could mean bytes or MiB.
-var sizePattern = regexp.MustCompile(`^(\d{1,6}(?:\.\d{1,3})?) ?([KMGT])(i?)B?$`)
+var sizePattern = regexp.MustCompile(`^(\d{1,6}(?:\.\d{1,3})?) ?([KMGT])(I?)B?$`)
 
-// parseSize reads a size as Kubernetes writes it, with an optional B.
+// parseSize reads a size as Kubernetes writes it, with an optional B and in any case.
 func parseSize(text string) (bytes int64, ok bool) {
-	m := sizePattern.FindStringSubmatch(text)
+	m := sizePattern.FindStringSubmatch(strings.ToUpper(text))
 	if m == nil {
 		return 0, text == "0"
 	}
 	size, _ := strconv.ParseFloat(m[1], 64) // the pattern has checked it
 	unit := 1000.0
-	if m[3] == "i" {
+	if m[3] == "I" {
 		unit = 1024
 	}
 	for range strings.Index("KMGT", m[2]) + 1 {
