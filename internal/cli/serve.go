@@ -120,6 +120,9 @@ func prepareServe(c *call) action {
 		log := logqueue.New(c.logger(hclog.Info, *verbose)) // a full pipe must not keep it from stopping
 		defer log.Flush(time.Second)
 		cfg.Logger = log
+		if listed := settings.OtherCase(cfg.ID, cfg.Peers); listed != "" {
+			log.Warn("--id and an ID in --peers differ only in case, so they name different nodes", "id", cfg.ID, "listed", listed)
+		}
 		if files, ok := secure.Credentials.(*auth.FileSet); ok {
 			files.Warn = func(err error) { log.Warn("certificates", "error", err) }
 		}
