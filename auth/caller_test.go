@@ -33,7 +33,7 @@ func TestTokenFileAsSaved(t *testing.T) {
 	token, line := auth.NewToken(auth.Read, "ci")
 	rest := strings.TrimSpace(strings.TrimPrefix(line, "read"))
 	path := filepath.Join(t.TempDir(), "tokens")
-	save(t, path, []byte("\ufeffLease:a/ "+rest+" # until May\r\n\r\n# comment\r\nread:b/ "+rest))
+	save(t, path, []byte("\ufeffLease:a/ "+rest+" # until May\r\n\r\n# comment\rread:b/ "+rest))
 	tokens, err := auth.ReadTokens(path)
 	if err != nil {
 		t.Fatal(err)

@@ -106,10 +106,7 @@ func (f *FileSet) read() error {
 		return nil
 	}
 	f.content = content
-	pair, err := tls.X509KeyPair(content[0], content[1])
-	if err != nil && bytes.Contains(content[1], []byte("ENCRYPTED")) {
-		return fmt.Errorf("%s is encrypted with a passphrase: decrypt it with 'openssl pkey'", f.key)
-	}
+	pair, err := input.KeyPair(content[0], content[1])
 	if err != nil {
 		return fmt.Errorf("%s with %s: %w", f.cert, f.key, err)
 	}

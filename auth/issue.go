@@ -5,7 +5,6 @@ import (
 	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/sha256"
-	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/pem"
@@ -15,6 +14,8 @@ import (
 	"net"
 	"net/url"
 	"time"
+
+	"example.com/tenure/internal/input"
 )
 
 // An Issued is a certificate and its key, both in PEM.
@@ -45,7 +46,7 @@ func (authority Issued) Issue(names ...string) (Issued, error) {
 	if len(names) == 0 {
 		return Issued{}, errors.New("a certificate needs a name")
 	}
-	ca, err := tls.X509KeyPair(authority.Cert, authority.Key)
+	ca, err := input.KeyPair(authority.Cert, authority.Key)
 	if err != nil {
 		return Issued{}, fmt.Errorf("invalid CA: %w", err)
 	}

@@ -69,7 +69,7 @@ func parseTokens(path string) (map[[sha256.Size]byte]Caller, error) {
 		return nil, err
 	}
 	callers := make(map[[sha256.Size]byte]Caller)
-	for i, line := range strings.Split(string(text), "\n") {
+	for i, line := range input.Lines(string(text)) {
 		fields := strings.Fields(line)
 		if len(fields) == 0 || strings.HasPrefix(fields[0], "#") {
 			continue

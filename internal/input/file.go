@@ -4,11 +4,13 @@ import (
 	"bufio"
 	"bytes"
 	"compress/gzip"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"regexp"
+	"strings"
 )
 
 const bom = "\xef\xbb\xbf"
@@ -97,11 +99,21 @@ func ReadFile(path string) ([]byte, error) {
 		return nil, err
 	}
 	defer file.Close()
-	text, err := io.ReadAll(io.LimitReader(file, MaxFileBytes+1))
+	return ReadAll(path, file)
+}
+
+// ReadAll reads at most [MaxFileBytes] from r. The error for more has the name.
+func ReadAll(name string, r io.Reader) ([]byte, error) {
+	text, err := io.ReadAll(io.LimitReader(r, MaxFileBytes+1))
 	if len(text) > MaxFileBytes {
-		return nil, fmt.Errorf("%s is larger than the limit of %d MiB", path, MaxFileBytes>>20)
+		return nil, fmt.Errorf("%s is larger than the limit of %d MiB", name, MaxFileBytes>>20)
 	}
 	return text, err
+}
+
+// Lines splits text at LF, CRLF and CR.
+func Lines(text string) []string {
+	return strings.Split(strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(text), "\n")
 }
 
 // ReadPEM is [ReadFile] for certificates and keys. It removes the indentation that
@@ -112,3 +124,12 @@ func ReadPEM(path string) ([]byte, error) {
 }
 
 var indentation = regexp.MustCompile(`(?m)^[ \t\x{a0}\x{feff}]+`)
+
+// KeyPair is [tls.X509KeyPair], with an error that explains an encrypted key.
+func KeyPair(cert, key []byte) (tls.Certificate, error) {
+	pair, err := tls.X509KeyPair(cert, key)
+	if err != nil && bytes.Contains(key, []byte("ENCRYPTED")) {
+		err = errors.New("the key is encrypted with a passphrase: decrypt it with 'openssl pkey'")
+	}
+	return pair, err
+}
