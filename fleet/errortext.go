@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"example.com/tenure/internal/fleet/state"
+	"example.com/tenure/internal/input"
 	"example.com/tenure/internal/tenanterr"
 )
 
@@ -59,7 +60,8 @@ type errorIDs struct {
 
 func (e *errorIDs) get(kind, call string, err error) (id string, isNew bool) {
 	const reuseFor, flood, most = 10 * time.Second, 256, 1024
-	text, root := kind+call+err.Error(), err
+	const longest = 4096 // bytes of an error
+	text, root := kind+call+input.Shorten(err.Error(), longest), err
 	for errors.Unwrap(root) != nil {
 		root = errors.Unwrap(root)
 	}
@@ -69,7 +71,7 @@ func (e *errorIDs) get(kind, call string, err error) (id string, isNew bool) {
 		e.recent, e.expires = make(map[string]string), now.Add(reuseFor)
 	}
 	if e.recent[text] == "" && len(e.recent) >= flood {
-		text = kind + root.Error()
+		text = kind + input.Shorten(root.Error(), longest)
 	}
 	if id = e.recent[text]; id != "" {
 		return id, false

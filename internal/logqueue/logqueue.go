@@ -18,6 +18,15 @@ import (
 // Room is how many lines wait at most, beside as many that are being written.
 const Room = 1024
 
+const (
+	// maxQueueBytes limits the text of those lines.
+	maxQueueBytes = 4 << 20
+	// maxTextBytes limits a message, and each value. It leaves room for a stack trace.
+	maxTextBytes = 8 << 10
+	// maxLineBytes limits the values of one line together.
+	maxLineBytes = 32 << 10
+)
+
 // A Logger never blocks. Its lines are written in order by a goroutine that
 // lives as long as there are any; those for which there is no room are dropped,
 // and the log says how many once it takes lines again. Values are turned into
@@ -64,6 +73,7 @@ type queue struct {
 
 	mu      sync.Mutex
 	lines   []line
+	bytes   int           // of their text
 	dropped int           // after these lines
 	idle    chan struct{} // closed once all is written; nil while nothing is
 }
@@ -73,16 +83,24 @@ func (q *queue) Accept(name string, level hclog.Level, msg string, args ...any) 
 	if level < q.out.GetLevel() {
 		return
 	}
+	msg = input.Shorten(msg, maxTextBytes)
+	size := len(msg)
 	for i, arg := range args {
 		args[i] = fixed(arg)
+		if text, ok := args[i].(string); ok {
+			text = input.Shorten(text, min(maxTextBytes, max(maxLineBytes-size, 64)))
+			args[i] = text
+			size += len(text)
+		}
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if len(q.lines) == Room {
+	if len(q.lines) == Room || q.bytes+size > maxQueueBytes {
 		q.dropped++
 		return
 	}
 	q.lines = append(q.lines, line{name, level, msg, args})
+	q.bytes += size
 	if q.idle == nil {
 		q.idle = make(chan struct{})
 		go q.write()
@@ -93,7 +111,9 @@ func (q *queue) write() {
 	for {
 		q.mu.Lock()
 		lines, dropped := q.lines, q.dropped
-		q.lines, q.dropped = nil, 0
+		q.lines = nil
+		q.bytes = 0
+		q.dropped = 0
 		if len(lines) == 0 {
 			close(q.idle)
 			q.idle = nil
@@ -133,7 +153,7 @@ func fixed(v any) any {
 		return fmt.Sprint(v)
 	}
 	switch kind := reflect.TypeOf(v).Kind(); {
-	case kind <= reflect.Complex128, kind == reflect.String:
+	case kind <= reflect.Complex128:
 		return v
 	}
 	return fmt.Sprint(v)

@@ -106,3 +106,26 @@ func TestLevel(t *testing.T) {
 		t.Errorf("%q", got)
 	}
 }
+
+func TestLinesAndTheQueueAreLimitedInBytes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := &pipe{open: make(chan struct{})}
+		l := New(hclog.New(&hclog.LoggerOptions{Output: p, DisableTime: true}))
+		huge := strings.Repeat("x", 5<<20)
+		secret := huge[:maxTextBytes-20] + " s3://user:hunter2hunter2@host " + huge // the cut falls into the password
+		l.Error(huge, "error", errors.New(secret), "a", huge, "b", huge, "c", huge, "d", huge, "attempt", 7)
+		synctest.Wait()
+		for range Room {
+			l.Info("line", "value", huge[:maxTextBytes])
+		}
+		close(p.open)
+		l.Flush(time.Second)
+		first, rest, _ := strings.Cut(p.written.String(), "\n")
+		if len(first) > maxLineBytes+1024 || !strings.Contains(first, "(5242880 bytes in all)") || !strings.HasSuffix(first, "attempt=7") || strings.Contains(first, "hunter") {
+			t.Errorf("the first line has %d bytes: %s", len(first), strings.ReplaceAll(first, "xx", ""))
+		}
+		if len(rest) > maxQueueBytes+64*Room || !strings.Contains(rest, "lines were dropped") {
+			t.Errorf("%d bytes were queued", len(rest))
+		}
+	})
+}
