@@ -56,14 +56,14 @@ func newAlarms[T any](ctx context.Context, f *Fleet[T]) *alarm.Scheduler {
 		Trial: func(ctx context.Context, tenant, call string, first bool) (func(bool), error) {
 			return f.tenants.BeginAlarm(ctx, tenant, call, first)
 		},
-		Do: func(ctx context.Context, tenant, route string, work func(context.Context) error) error {
-			err := f.do(Background(ctx), &local.Query{Tenant: tenant, Route: route}, func(ctx context.Context, _ T) error { return work(ctx) })
+		Do: func(ctx context.Context, tenant, route string, timeout time.Duration, work func(context.Context) error) error {
+			err := f.do(Background(ctx), &local.Query{Tenant: tenant, Route: route, Timeout: timeout}, func(ctx context.Context, _ T) error { return work(ctx) })
 			if _, moved := err.(*ElsewhereError); moved { // one that Alarm returned is wrapped
 				return alarm.ErrElsewhere
 			}
 			return err
 		},
-		Busy: local.IsBusy, Report: report(load.Alarm), ReportJobs: report(load.Job),
+		Busy: local.IsBusy, Report: report(load.Alarm), ReportJobs: report(load.Job), ReportMigrations: report(load.Migration),
 	})
 }
 

@@ -182,7 +182,7 @@ func (m *monitor[T]) survey(known []load.Problem) []load.Problem {
 // resolveMoved resolves the failures of tenants that were retired, or that another replica
 // has held for longer than it would take to fail in the same way.
 func (m *monitor[T]) resolveMoved() {
-	failures := append(m.failures.Unresolved(load.Open), m.failures.Unresolved(load.Request)...)
+	failures := slices.Concat(m.failures.Unresolved(load.Open), m.failures.Unresolved(load.Request), m.failures.Unresolved(load.Migration))
 	m.f.tenants.WithTable(func(table *state.Table) {
 		for _, failure := range failures {
 			t := table.Lookup(failure.Tenant)
@@ -213,7 +213,8 @@ func hangOf(info local.Info, limit time.Duration) (load.Problem, bool) {
 		return load.Problem{Kind: load.Hung, Tenant: info.Tenant, Since: since.Unix(), Cause: load.Cause(errors.New(cause))}, true
 	}
 	for _, r := range slices.Backward(info.Running) {
-		if (!r.Stream || info.Phase == lifecycle.Stuck) && overdue(r.Began) {
+		expected := r.Stream || time.Since(r.Began) < r.Timeout
+		if (!expected || info.Phase == lifecycle.Stuck) && overdue(r.Began) {
 			return hang(r.Began, cmp.Or(r.Route, "a call")+" has not returned")
 		}
 	}

@@ -37,10 +37,10 @@ type Status struct {
 // A Problem is a failing tenant, or a fault of whole replicas.
 type Problem struct {
 	// Kind is "store" (Config.Check fails), "placement" (no replica accepts tenants),
-	// "open", "hung", "request" or "alarm". Later versions may add kinds.
+	// "open", "hung", "request", "alarm", "migration" or "job". Later versions may add kinds.
 	Kind string `json:"kind"`
 	// Tenant is empty for the first two kinds, and in the entry that stands for the tenants
-	// beyond the five of each kind that a replica lists.
+	// beyond the five of each kind that a replica lists. Every tenant with a failing job is listed.
 	Tenant   string    `json:"tenant,omitempty"`
 	Replicas []string  `json:"replicas,omitempty"`
 	Since    time.Time `json:"since,omitzero"`
@@ -217,12 +217,17 @@ func Uncordon(ctx context.Context, c Cluster, fleet, replica string) error {
 // gauges returns the current values for the metrics.
 func (f *Fleet[T]) gauges() stats.Gauges {
 	var s state.Status
-	var unserved int
-	f.tenants.WithTable(func(t *state.Table) { s, unserved = t.Overview(), t.CountUnserved() })
+	var unserved, failingJobs int
+	f.tenants.WithTable(func(t *state.Table) {
+		s = t.Overview()
+		unserved = t.CountUnserved()
+		failingJobs = t.CountFailingJobs()
+	})
 	g := stats.Gauges{Open: f.tenants.OpenCount(), Unserved: unserved, Quarantined: len(s.Quarantined), Problems: make(map[load.Kind]int)}
 	for _, p := range s.Problems {
 		g.Problems[p.Kind]++
 	}
+	g.Problems[load.Job] = max(g.Problems[load.Job], failingJobs)
 	for _, r := range s.Replicas {
 		if r.Unreachable {
 			g.Unreachable++

@@ -47,6 +47,9 @@ type hint struct {
 	epoch, n uint64 // the tenure that wrote it, and its number in that tenure
 }
 
+// failing reports whether the tenant had a failing job when the hint was written.
+func (h hint) failing() bool { return h.n >= keys.FailingHint }
+
 func (h hint) key(fleet keys.Fleet, tenant string) string {
 	return fleet.Key(keys.Alarm, fmt.Sprintf("%d/%d-%d", h.at, h.epoch, h.n), tenant)
 }

@@ -9,14 +9,15 @@ import (
 )
 
 // A Job is a piece of a tenant's due work that runs as a background request of its own.
-// It counts toward MaxRunning and HungAfter, and a crash during it counts against the tenant.
+// It counts toward MaxRunning, and a crash during it counts against the tenant.
 //
 // NextAlarm must keep reporting a time for a job that has started, such as that of its
 // next attempt. Otherwise nothing would wake the tenant after a crash.
 type Job struct {
 	// Name appears in the status. With Key, it identifies the job in the crash evidence.
 	Name, Key string
-	// Timeout, if not zero, cancels the context of Run and reopens the tenant.
+	// Timeout, if not zero, cancels the context of Run and reopens the tenant. Until then,
+	// the job does not count as hung.
 	Timeout time.Duration
 	// Run is called at most once, in the tenure that started the job. A panic becomes its error.
 	Run func(context.Context) error
@@ -38,7 +39,7 @@ func StartJob(ctx context.Context, job Job) error {
 	first := !t.jobReturned.Load()
 	s.Work.Go(func() {
 		defer release()
-		job.Done(s.request(open, t.tenant, "job "+job.Name, call, first, func(ctx context.Context, beginTrial func() error) error {
+		job.Done(s.request(open, t.tenant, "job "+job.Name, call, job.Timeout, first, func(ctx context.Context, beginTrial func() error) error {
 			if err := open.Err(); err != nil {
 				return err // this request has entered a later tenure
 			}
@@ -57,10 +58,21 @@ func StartJob(ctx context.Context, job Job) error {
 }
 
 // ReportJobs lists a tenant as a problem of kind "job" with that cause, until it is called
-// with nil or the tenant has left this replica. ctx must be that of a NextAlarm call.
+// with nil. The tenant's hint keeps it listed while it sleeps, and across restarts. ctx must
+// be that of a NextAlarm call.
 func ReportJobs(ctx context.Context, cause error) {
 	if t, ok := ctx.Value(tenureKey{}).(*Tenure); ok {
+		t.jobFails.Store(cause != nil)
 		t.withEntry(func(e *entry) { t.s.reportJobs(e, cause) })
+	}
+}
+
+// ReportMigrations lists a tenant as a problem of kind "migration" with that cause, which
+// must not change within a tenure. ctx must be that of a NextAlarm call.
+func ReportMigrations(ctx context.Context, cause error) {
+	t, ok := ctx.Value(tenureKey{}).(*Tenure)
+	if ok && (cause != nil || !t.migrationsReported.Swap(true)) {
+		t.withEntry(func(*entry) { t.s.ReportMigrations(t.tenant, cause) })
 	}
 }
 

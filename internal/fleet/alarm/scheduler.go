@@ -47,8 +47,8 @@ type Config struct {
 
 	// Mine reports whether a request for the tenant would run here.
 	Mine func(tenant string) bool
-	// Do runs work as a background request.
-	Do func(ctx context.Context, tenant, route string, work func(context.Context) error) error
+	// Do runs work as a background request, which does not count as hung within its timeout.
+	Do func(ctx context.Context, tenant, route string, timeout time.Duration, work func(context.Context) error) error
 	// Keep keeps a tenant from going to sleep until release is called.
 	Keep func(tenant string) (release func())
 	// Reopen closes a tenant, which then opens again.
@@ -65,6 +65,8 @@ type Config struct {
 	Report func(tenant string, err error)
 	// ReportJobs does the same for the tenant's jobs.
 	ReportJobs func(tenant string, err error)
+	// ReportMigrations receives what [ReportMigrations] does.
+	ReportMigrations func(tenant string, err error)
 }
 
 type readyKey struct{}
@@ -257,7 +259,7 @@ func (s *Scheduler) nextDue() (*entry, time.Duration) {
 func (s *Scheduler) run(ctx context.Context, e *entry, free func()) {
 	slow := time.AfterFunc(s.Work.Patience, free) // long work must not block other tenants
 	var release func()
-	err := s.request(ctx, e.tenant, "Alarm", state.AlarmCall, false, func(ctx context.Context, beginTrial func() error) error {
+	err := s.request(ctx, e.tenant, "Alarm", state.AlarmCall, 0, false, func(ctx context.Context, beginTrial func() error) error {
 		s.mu.Lock()
 		t, retry := e.tenure, e.failures+e.repeats > 0
 		e.entered = true
@@ -284,11 +286,11 @@ func (s *Scheduler) run(ctx context.Context, e *entry, free func()) {
 // request runs work as a background request. Once work has called beginTrial, a crash
 // counts against the tenant's call until the request has ended. That includes Sync, because
 // work that is not durable would be repeated, and each repetition would clear the evidence.
-func (s *Scheduler) request(ctx context.Context, tenant, route, call string, first bool, work func(ctx context.Context, beginTrial func() error) error) error {
+func (s *Scheduler) request(ctx context.Context, tenant, route, call string, timeout time.Duration, first bool, work func(ctx context.Context, beginTrial func() error) error) error {
 	endTrial, passed := func(bool) {}, false
 	defer func() { endTrial(passed) }()
 	return task.Guard(route+" or Sync", func() error {
-		return s.Do(ctx, tenant, route, func(ctx context.Context) error {
+		return s.Do(ctx, tenant, route, timeout, func(ctx context.Context) error {
 			err := work(ctx, func() error {
 				done, err := s.Trial(ctx, tenant, call, first)
 				if err == nil {
@@ -383,10 +385,14 @@ func (s *Scheduler) entry(tenant string) *entry {
 	return e
 }
 
-// earliest returns the time of the first timer or hint.
+// earliest returns the time of the first timer or hint. A sleeping tenant with a failing job
+// is due immediately if this replica does not know the cause, as after a restart.
 func (e *entry) earliest() instant {
 	at := e.timer
 	for _, h := range e.hints {
+		if h.failing() && e.tenure == nil && !e.jobFails {
+			return 0
+		}
 		at = min(at, h.at)
 	}
 	return at

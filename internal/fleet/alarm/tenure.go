@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"example.com/tenure/internal/exposition"
+	"example.com/tenure/internal/fleet/keys"
 	"example.com/tenure/internal/fleet/task"
 )
 
@@ -47,7 +48,9 @@ type Tenure struct {
 	epoch  uint64
 	calls  Callbacks
 
-	jobReturned atomic.Bool
+	jobReturned        atomic.Bool
+	jobFails           atomic.Bool // as NextAlarm reported last
+	migrationsReported atomic.Bool
 
 	open       context.Context // see untilClose; the scheduler's lock guards it
 	cancelOpen context.CancelFunc
@@ -113,22 +116,29 @@ func (t *Tenure) next(ctx context.Context) (instant, error) {
 }
 
 // round reads the schedule, sets the timer, and commits a hint if the time is earlier than
-// the tenure's hint. With exact, it replaces the hint for a later time too.
+// the tenure's hint. With exact, it also replaces a hint that is early or misstates the jobs.
 func (t *Tenure) round(ctx context.Context, exact bool) error {
 	number := t.started.Add(1)
 	next, err := t.next(ctx)
 	if err == nil {
-		if t.due = next; t.s.Hints && (next < t.own.at || exact && next > t.own.at) {
+		t.due = next
+		if t.s.Hints && (next < t.own.at || exact && (next > t.own.at || t.misstatesJobs())) {
 			err = t.replaceHint(ctx, next)
 		}
 	}
 	if err == nil {
 		t.passed = number
-	} else {
+	}
+	if err != nil || t.misstatesJobs() {
 		t.tidyAt = min(t.tidyAt, after(tidyDelay))
 	}
 	t.setTimer()
 	return err
+}
+
+// misstatesJobs reports whether a job has begun or ceased to fail since the hint was written.
+func (t *Tenure) misstatesJobs() bool {
+	return t.own.at != never && t.own.failing() != t.jobFails.Load()
 }
 
 // withEntry changes the tenant's entry, unless the tenure has ended.
@@ -159,6 +169,9 @@ func (t *Tenure) setTimer() {
 func (t *Tenure) replaceHint(ctx context.Context, at instant) error {
 	t.written++
 	h := hint{at: at, epoch: t.epoch, n: t.written}
+	if t.jobFails.Load() {
+		h.n += keys.FailingHint
+	}
 	if at != never {
 		key := h.key(t.s.Keys, t.tenant)
 		if err := write(ctx, t.s.Store, t.s.Keys, key); err != nil {
@@ -175,7 +188,7 @@ func (t *Tenure) replaceHint(ctx context.Context, at instant) error {
 func (t *Tenure) correct(ctx context.Context, sleeps bool) error {
 	var outdated []hint
 	err := t.serialize(ctx, func() error {
-		if err := t.round(ctx, sleeps || t.own.at <= now()); err != nil {
+		if err := t.round(ctx, sleeps || t.own.at <= now() || t.misstatesJobs()); err != nil {
 			return err
 		}
 		outdated = slices.DeleteFunc(t.s.hintsUpTo(t.tenant, t.epoch), func(h hint) bool { return h == t.own })

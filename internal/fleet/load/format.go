@@ -42,6 +42,8 @@ func (k Kind) Describe() string {
 		return "hangs"
 	case Request:
 		return "requests fail"
+	case Migration:
+		return "migrations differ"
 	}
 	return string(k) + " fails"
 }

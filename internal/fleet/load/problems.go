@@ -24,11 +24,12 @@ const (
 	Hung      Kind = "hung"      // a request or a callback does not return
 	Request   Kind = "request"   // the tenant's requests fail
 	Alarm     Kind = "alarm"     // the tenant's alarm, or the wake for it, fails
+	Migration Kind = "migration" // the tenant has not run the migrations that the program lists
 	Job       Kind = "job"       // one of the tenant's named jobs fails
 )
 
 // Kinds lists the kinds, likely causes before their effects.
-var Kinds = []Kind{Store, Placement, Open, Hung, Request, Alarm, Job}
+var Kinds = []Kind{Store, Placement, Open, Hung, Request, Alarm, Migration, Job}
 
 // A Problem is a condition that needs an operator.
 type Problem struct {
@@ -47,7 +48,7 @@ func ByUrgency(a, b Problem) int {
 // Cause returns the text of an error for operators: one line, without secrets and
 // without a stack trace.
 func Cause(err error) string {
-	text, _, _ := strings.Cut(err.Error(), "\ngoroutine ")
+	text, _, _ := strings.Cut(input.Shorten(err.Error(), 4096), "\ngoroutine ")
 	text = strings.Join(strings.Fields(input.Redact(text)), " ")
 	return elide(input.Escape(text), 400)
 }
@@ -87,7 +88,7 @@ const (
 	remembered = time.Hour
 	// causeEvery limits how often a problem's cause, and with it its key, changes.
 	causeEvery = 30 * time.Second
-	// maxFailures limits the memory, because clients may choose the tenants' names.
+	// maxFailures limits the memory of each kind, because clients may choose the tenants' names.
 	maxFailures = 1000
 )
 
@@ -96,6 +97,7 @@ const (
 type Failures struct {
 	mu      sync.Mutex
 	streaks map[subject]*streak
+	sizes   map[Kind]int // of streaks
 }
 
 type subject struct {
@@ -120,13 +122,17 @@ func (f *Failures) Add(failure Failure) {
 	defer f.mu.Unlock()
 	about := subject{failure.Kind, failure.Tenant}
 	s := f.streaks[about]
-	if s == nil && len(f.streaks) >= maxFailures {
-		return
-	}
-	if s == nil || s.count == 0 {
+	if s == nil {
+		if f.sizes[failure.Kind] >= maxFailures {
+			return
+		}
 		if f.streaks == nil {
 			f.streaks = make(map[subject]*streak)
+			f.sizes = make(map[Kind]int)
 		}
+		f.sizes[failure.Kind]++
+	}
+	if s == nil || s.count == 0 {
 		s = &streak{first: now}
 		f.streaks[about] = s
 	}
@@ -188,7 +194,11 @@ func (f *Failures) Problems() (problems []Problem) {
 		if now.Sub(s.last) > cmp.Or(s.Lasts, defaultLasts) {
 			s.count = 0
 		}
-		return s.count == 0 && now.Sub(s.last) > remembered || crowded && s.count <= s.Tolerated
+		forget := s.count == 0 && now.Sub(s.last) > remembered || crowded && s.count <= s.Tolerated
+		if forget {
+			f.sizes[s.Kind]--
+		}
+		return forget
 	})
 	for _, s := range f.streaks {
 		if s.count <= s.Tolerated || now.Sub(s.first) < confirmAfter {
@@ -202,23 +212,30 @@ func (f *Failures) Problems() (problems []Problem) {
 	return problems
 }
 
-// listedPerKind is how many problems of each kind a replica publishes.
-const listedPerKind = 5
+// listed returns how many problems of a kind a replica publishes. Failing jobs often have
+// different causes, while the tenants of another kind usually share one.
+func (k Kind) listed() int {
+	if k == Job {
+		return 50
+	}
+	return 5
+}
 
 // Shortlist returns the oldest problems of each kind, and one more that stands for the rest.
 func Shortlist(problems []Problem) (listed []Problem) {
 	slices.SortFunc(problems, ByUrgency)
 	counts := make(map[Kind]int)
 	for _, p := range problems {
-		if counts[p.Kind]++; counts[p.Kind] <= listedPerKind {
+		counts[p.Kind]++
+		if counts[p.Kind] <= p.Kind.listed() {
 			listed = append(listed, p)
-		} else if counts[p.Kind] == listedPerKind+1 {
+		} else if counts[p.Kind] == p.Kind.listed()+1 {
 			listed = append(listed, Problem{Kind: p.Kind, Since: p.Since})
 		}
 	}
 	for i, p := range listed {
 		if p.Cause == "" && p.Tenant == "" {
-			listed[i].Cause = fmt.Sprintf("and at least %d more tenants", roundDown(counts[p.Kind]-listedPerKind))
+			listed[i].Cause = fmt.Sprintf("and at least %d more tenants", roundDown(counts[p.Kind]-p.Kind.listed()))
 		}
 	}
 	return listed

@@ -19,6 +19,7 @@ type admission struct {
 // A request is an element of an admission's list.
 type request struct {
 	route        string
+	timeout      time.Duration
 	ctx          requestContext
 	background   bool
 	began        time.Time

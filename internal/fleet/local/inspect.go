@@ -23,9 +23,10 @@ type Info struct {
 
 // A Running is a request that has entered its tenant.
 type Running struct {
-	Route  string
-	Began  time.Time
-	Stream bool // it has no known end
+	Route   string
+	Began   time.Time
+	Stream  bool          // it has no known end
+	Timeout time.Duration // that of its Query
 }
 
 // Inspect returns a tenant's record. Its phase is Absent if it has none.
@@ -80,7 +81,7 @@ func (r *record[T]) info() Info {
 		defer a.mu.Unlock()
 		info.Epoch = p.lease.Epoch()
 		for c := a.newest; c != nil; c = c.older {
-			info.Running = append(info.Running, Running{Route: c.route, Began: c.began, Stream: !c.sent.IsZero()})
+			info.Running = append(info.Running, Running{Route: c.route, Began: c.began, Stream: !c.sent.IsZero(), Timeout: c.timeout})
 		}
 	}
 	return info

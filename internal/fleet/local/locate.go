@@ -21,6 +21,9 @@ type Query struct {
 	Create   bool      // a wake skips Exists, and its Open is Creating
 	Deadline time.Time // for waiting; if zero, the first wait sets it from Patience
 
+	// Timeout is how long the request is expected to run at most, or 0 if that is unknown.
+	Timeout time.Duration
+
 	// Valid, if set, keeps a deletion from erasing unless it returns true for a table that
 	// is as new as the lease. It is called with the lock held.
 	Valid func(*state.Table) bool

@@ -45,6 +45,7 @@ func (s *Tenants[T]) Observe(changes []tenure.Event) (orders bool) {
 	for _, e := range changes {
 		if keys.Split(e.Record.Key).Kind == keys.Alarm {
 			s.Alarms.Put(e.Record)
+			s.table.PutHint(e.Record.Key, e.Record.Held)
 			continue
 		}
 		var t *state.Tenant

@@ -33,7 +33,7 @@ func (s *Tenants[T]) admit(ctx context.Context, q *Query, r *record[T]) *Request
 		return nil // another replica may have the tenant, or what Open started has stopped
 	}
 	c := &Request[T]{tenants: s, tenancy: p}
-	c.request = request{route: q.Route, ctx: requestContext{Context: ctx, tenant: r.name, lease: p.lease, tenancy: p.ctx, gate: c}}
+	c.request = request{route: q.Route, timeout: q.Timeout, ctx: requestContext{Context: ctx, tenant: r.name, lease: p.lease, tenancy: p.ctx, gate: c}}
 	if !p.requests.enter(ctx, q, &c.request) {
 		return nil
 	}

@@ -24,6 +24,8 @@ type Status struct {
 	OnDemand bool
 
 	Problems []Problem // the most urgent first
+
+	failingJobs []string // tenants, until Sorted adds them to Problems
 }
 
 // A Quarantined is a tenant that was being opened when replicas crashed.
@@ -109,6 +111,7 @@ func (t *Table) Overview() Status {
 // Unsorted is Status before [Status.Sorted], which needs no table.
 func (t *Table) Unsorted() Status {
 	s := t.Overview()
+	s.failingJobs = t.tenantsWithFailingJobs()
 	for n := range t.tenants.all() {
 		if !n.Known() || t.OnDemand && n.asleep() {
 			continue
@@ -129,8 +132,10 @@ func (t *Table) Unsorted() Status {
 	return s
 }
 
-// Sorted sorts the moves and the unserved tenants in place.
+// Sorted sorts the moves and the unserved tenants in place, and completes the problems.
 func (s Status) Sorted() Status {
+	s.Problems = withFailingJobs(s.Problems, s.failingJobs)
+	s.failingJobs = nil
 	slices.SortFunc(s.Moves, func(a, b Move) int { return cmp.Compare(a.Tenant, b.Tenant) })
 	slices.SortFunc(s.Unserved, func(a, b Unserved) int { return cmp.Compare(a.Tenant, b.Tenant) })
 	return s

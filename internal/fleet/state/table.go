@@ -39,7 +39,8 @@ type Table struct {
 	cohorts        map[cohort]int // sizes
 	messages       messages
 	reports        map[report]struct{}
-	unreachable    map[string]bool // by owner
+	unreachable    map[string]bool     // by owner
+	failingHints   map[string][]string // keys by tenant
 }
 
 // NewTable returns the empty table of the named fleet.
@@ -48,7 +49,7 @@ func NewTable(name string) *Table {
 		Keys: Keys(name), weights: make(publishedWeights), peers: make(map[string]*Peer), cordons: make(map[string]uint64),
 		orphans: make(map[*Tenant]struct{}), crashes: make(map[string]crashes),
 		openings: make(ownerByKey), opened: make(ownerByKey), trials: make(trialsByTenant), probations: make(trialsByTenant),
-		cohorts: make(map[cohort]int), reports: make(map[report]struct{}),
+		cohorts: make(map[cohort]int), reports: make(map[report]struct{}), failingHints: make(map[string][]string),
 	}
 }
 
@@ -135,6 +136,7 @@ func (t *Table) Len() int { return len(t.tenants.list) }
 // List takes in a record as a node lists it, which may have seen for how long nobody has
 // had a tenant.
 func (t *Table) List(v tenure.View, now time.Time) {
+	t.PutHint(v.Record.Key, true) // held or not, because a restore frees every key
 	n := t.Put(v.Record, now)
 	if n == nil || v.FreeFor == 0 || len(n.Barred) > 0 && !n.Lost.IsZero() {
 		return // who could not open it has not served it: what is known of before counts
