@@ -161,6 +161,7 @@ func (s scanner) Scan(ctx context.Context) iter.Seq2[string, error] {
 func TestSweepCost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const live, erased, fixed = 20, 80, 5 // fixed: the identity and the record of the sweep
+		const journals = 1
 		ctx, b, lease := t.Context(), memory(), scenario.Lease(t, 2)
 		for i := range live + erased {
 			if write(t, durable.New(b), fmt.Sprint(i), lease, "a"); i >= live {
@@ -177,7 +178,7 @@ func TestSweepCost(t *testing.T) {
 		} {
 			must(t, b.Put(ctx, scenario.ID("0"), "log-1-0", nil))
 			must(t, durable.New(test.backend()).Sweep(ctx))
-			if c.calls["List"] != test.lists || c.calls["Head"] > live+fixed || c.calls["Delete"] != 1 {
+			if c.calls["List"] != test.lists+journals || c.calls["Head"] > live+fixed || c.calls["Delete"] != 1 {
 				t.Errorf("calls: %v", c.calls)
 			}
 			wantError(t, errorOf(b.Get(ctx, scenario.ID("0"), "log-1-0")), durable.ErrAbsent)

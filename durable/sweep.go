@@ -49,6 +49,7 @@ func (s *Store) Sweep(ctx context.Context) error {
 			failed.add(keyErr)
 		}
 	}
+	failed.add(s.sweepJournal(ctx, s.cutoff(id)))
 	if err := s.recordSweep(ctx); err != nil && !contract.IsFull(err) {
 		return errors.Join(failed.err("sweep"), fmt.Errorf("durable: sweep: %w", err))
 	}
