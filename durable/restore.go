@@ -30,19 +30,7 @@ func (s *Store) Restore(ctx context.Context, key string, lease *holder.Lease, fr
 // undo the restore, restore the bookmark in [KeyInfo.Undo]. It returns [ErrForgotten] for data
 // that the lease cluster has declared dead.
 func (s *Store) RestoreAt(ctx context.Context, key string, lease *holder.Lease, at Point) (KeyInfo, error) {
-	info, err := s.restore(ctx, key, lease, func(r *restoration) error {
-		_, err := s.readAt(ctx, key, at, func(k keyStore, m moment) error {
-			if epoch := m.chapter.head.tail; !lease.Live(epoch) {
-				return fmt.Errorf("%w: that state has epoch %d and the key is forgotten up to epoch %d; its deletion was probably interrupted, so delete it again",
-					ErrForgotten, epoch, lease.ForgottenAtEpoch())
-			}
-			r.origin = lineage{Restored: m.bookmark, Restores: true}
-			sp := r.source
-			sp.keyStore, sp.head, sp.end, sp.fetched = k, m.chapter.head, m.end, make(map[object]extent)
-			return sp.collect(ctx)
-		})
-		return err
-	})
+	info, err := s.restore(ctx, key, lease, func(r *restoration) error { return r.readPast(ctx, at) })
 	return info, opError("restore", key, err)
 }
 
@@ -52,6 +40,7 @@ type restoration struct {
 	lease  *holder.Lease
 	source *spool
 	origin lineage // says which point the source is
+	gated  bool    // the swap needs an open gate
 	undo   string
 }
 
@@ -62,13 +51,10 @@ func (s *Store) restore(ctx context.Context, key string, lease *holder.Lease, re
 	}
 	r := &restoration{claim: c, lease: lease, source: newSpool(0)}
 	defer r.source.close()
-	err = read(r)
-	info := r.source.info
-	if info.Key, info.ID = key, c.id; err != nil {
+	info, err := r.load(read)
+	if err != nil {
 		return info, err
 	}
-	info.Lease, info.Epoch, info.Seq = lease.Key(), lease.Epoch(), cmp.Or(r.source.upTo, info.Seq)
-	info.Backlog = info.Seq - r.source.head.snapshot.seq
 	if err := c.prepareRestore(ctx, lease.Epoch()); err != nil {
 		return info, err
 	}
@@ -79,6 +65,34 @@ func (s *Store) restore(ctx context.Context, key string, lease *holder.Lease, re
 	}
 	info.Undo = r.undo
 	return info, err
+}
+
+// load calls read, and describes the log that the key will have.
+func (r *restoration) load(read func(*restoration) error) (KeyInfo, error) {
+	err := read(r)
+	info := r.source.info
+	info.Key, info.ID = r.want.Key, r.id
+	if err != nil {
+		return info, err
+	}
+	info.Lease, info.Epoch = r.lease.Key(), r.lease.Epoch()
+	info.Seq = cmp.Or(r.source.upTo, info.Seq)
+	info.Backlog = info.Seq - r.source.head.snapshot.seq
+	return info, nil
+}
+
+func (r *restoration) readPast(ctx context.Context, at Point) error {
+	_, err := r.store.readAt(ctx, r.want.Key, at, func(k keyStore, m moment) error {
+		if epoch := m.chapter.head.tail; !r.lease.Live(epoch) {
+			return fmt.Errorf("%w: that state has epoch %d and the key is forgotten up to epoch %d; its deletion was probably interrupted, so delete it again",
+				ErrForgotten, epoch, r.lease.ForgottenAtEpoch())
+		}
+		r.origin = lineage{Restored: m.bookmark, Restores: true}
+		sp := r.source
+		sp.keyStore, sp.head, sp.end, sp.fetched = k, m.chapter.head, m.end, make(map[object]extent)
+		return sp.collect(ctx)
+	})
+	return err
 }
 
 func (r *restoration) readFrom(ctx context.Context, from *Store, upTo uint64) error {
@@ -115,8 +129,7 @@ func (r *restoration) write(ctx context.Context) error {
 			return r.replace(ctx, false)
 		}
 		// As in Open, the seal precedes the read, so that the chapter has every acknowledged record.
-		h = h.withHistory(r.store.now())
-		h.seal = r.lease.Epoch()
+		h = r.sealedForRestore(h, r.lease.Epoch())
 		if version, err = r.publish(ctx, version, h); err == nil {
 			return r.supersede(ctx, h, version)
 		} else if err != errSuperseded {
@@ -124,6 +137,15 @@ func (r *restoration) write(ctx context.Context) error {
 		}
 	}
 	return r.replace(ctx, false)
+}
+
+// sealedForRestore returns h with the epoch as its seal.
+func (c *claim) sealedForRestore(h head, epoch uint64) head {
+	if c.retention > 0 {
+		h = h.withHistory(c.store.now())
+	}
+	h.seal = epoch
+	return h
 }
 
 // supersede replaces a log that the restore has sealed.
@@ -137,12 +159,22 @@ func (r *restoration) supersede(ctx context.Context, old head, version string) e
 	if err != nil {
 		return err
 	}
-	last, err := r.keep(ctx, &h, old, end)
+	var undo string
+	if old.hasHistory() && r.retention != RetentionOff {
+		last, err := r.keep(ctx, &h, old, end)
+		if err != nil {
+			return err
+		}
+		undo = last.String()
+	}
+	if r.gated {
+		err = r.lease.AssertHeld()
+	}
 	if err == nil {
 		_, err = r.swapHead(ctx, version, h)
 	}
 	if err == nil {
-		r.undo = last.String()
+		r.undo = undo
 		_ = r.deleteObsolete(ctx, h) // Sweep deletes whatever remains
 	}
 	return err
