@@ -121,6 +121,12 @@ type Config[T any] struct {
 	// Running requests get 80% of it to finish before a close. Streams get that time only
 	// while the tenant can still be served. 0 is DefaultPatience.
 	Patience time.Duration
+	// Grace is how long a drain or a move waits for a tenant's running requests, streams and
+	// jobs, if they need more than their share of Patience. The tenant serves new requests
+	// meanwhile, and starts alarms and jobs during the first half. A stream that never ends
+	// uses all of it. It does not apply to a deletion, a reopening, hung work, or a lost lease
+	// or store. Give all replicas the same value.
+	Grace time.Duration
 	// OpenTimeout limits Open, by cancelling its context. If Open has not returned
 	// Patience later, the lease expires and another replica gets the tenant.
 	// 0 is DefaultOpenTimeout.
@@ -142,7 +148,7 @@ type Config[T any] struct {
 	MaxRunning int
 	// HungAfter is how long a request, Open, Close or Erase may run before the [Status]
 	// lists its tenant as hung. It cancels nothing, and streams are exempt. 0 is
-	// DefaultHungAfter, and a negative value is no limit.
+	// DefaultHungAfter or Grace, whichever is longer, and a negative value is no limit.
 	HungAfter time.Duration
 	// Quiet is how long the fleet must be unchanged before it rebalances, and how long
 	// a moved tenant stays on its replica. 0 is DefaultQuiet.
@@ -163,6 +169,8 @@ const (
 	DefaultQuiet       = time.Minute
 	DefaultMaxOpening  = 64
 )
+
+const maxGrace = 24 * time.Hour
 
 var defaultDialer = net.Dialer{Timeout: time.Second}
 
@@ -186,6 +194,10 @@ func (c Config[T]) validate() (Config[T], error) {
 	if least := min(c.Patience, c.OpenTimeout, c.Quiet); least < 0 {
 		return c, &tenure.InvalidError{Field: "patience", Value: fmt.Sprint(least), Bound: "a positive duration, as the open timeout and quiet"}
 	}
+	if c.Grace < 0 || c.Grace > maxGrace {
+		return c, &tenure.InvalidError{Field: "grace", Value: c.Grace.String(), Bound: fmt.Sprintf("from 0s to %v", maxGrace)}
+	}
+	c.HungAfter = cmp.Or(c.HungAfter, max(DefaultHungAfter, c.Grace))
 	c.MaxOpening = cmp.Or(c.MaxOpening, DefaultMaxOpening)
 	if err := cmp.Or(validateLimit("max_opening", c.MaxOpening), validateLimit("max_closing", c.MaxClosing), validateMaxRunning(c.MaxRunning), c.validateAlarms()); err != nil {
 		return c, err
@@ -210,7 +222,7 @@ func (c Config[T]) validate() (Config[T], error) {
 }
 
 // moveTime is how long a tenant may take to go over to another replica that is to have it, with its Warm.
-func (c Config[T]) moveTime() time.Duration { return c.TTL + 4*c.Patience }
+func (c Config[T]) moveTime() time.Duration { return c.TTL + 4*c.Patience + c.Grace }
 
 func validateName(field, name string, most int) error {
 	if name == "" || len(name) > most || strings.ContainsAny(name, "/?") || tenure.ValidateKey(name) != nil {

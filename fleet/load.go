@@ -197,7 +197,7 @@ func (m *monitor[T]) resolveMoved() {
 func (m *monitor[T]) hung() (problems []load.Problem) {
 	f := m.f
 	for info := range f.tenants.All() {
-		if p, ok := hangOf(info, cmp.Or(f.cfg.HungAfter, DefaultHungAfter)); ok {
+		if p, ok := hangOf(info, f.cfg.HungAfter); ok {
 			problems = append(problems, p)
 		}
 	}

@@ -43,12 +43,11 @@ func (f *Fleet[T]) initPeers(ctx context.Context) {
 		p.advert += link.Handshake
 	}
 	drained, endStreams := context.WithCancel(f.life)
-	context.AfterFunc(f.drained, func() {
+	context.AfterFunc(f.leaving, func() {
 		defer endStreams()
-		select {
-		case <-time.After(cfg.Patience):
-		case <-drained.Done():
-		}
+		graceEnd := time.Now().Add(cfg.Grace)
+		<-f.drained.Done()
+		task.Sleep(drained, max(cfg.Patience, time.Until(graceEnd)))
 	})
 	p.proxy = httpproxy.Proxy{
 		Local: &p.local, Transport: cfg.Transport, Replica: cfg.Replica, Addr: cfg.Addr, Version: cfg.Version, Gateway: cfg.Open == nil,
@@ -106,9 +105,9 @@ func (h Hop) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	return h.local.Connect(ctx, httpproxy.HostPort(addr), h.to.advert)
 }
 
-// Drained returns a context that is cancelled Patience after Drain has returned, or
-// at Close. A transport ends the streams that it forwards then, so that they do not
-// block its server's shutdown.
+// Drained returns a context that is cancelled Patience after Drain has returned, but not
+// before Config.Grace has passed since it began. Close also cancels it. A transport ends the
+// streams that it forwards then, so that they do not block its server's shutdown.
 func (f *Fleet[T]) Drained() context.Context { return f.peers.proxy.Drained }
 
 // probe returns an error if a replica is unreachable, and nil if it is reachable or

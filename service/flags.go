@@ -51,7 +51,11 @@ func (o *Options) AddFlags(flags *flag.FlagSet) {
 	own.BoolVar(&o.Insecure, insecureFlag, o.Insecure, "use plain text on any address; anyone who connects to a node has every right")
 	own.BoolVar(&o.Affinity, "affinity", o.Affinity, "move tenants to the replicas that receive their requests; for a load balancer that hashes the tenant")
 	own.DurationVar(&o.ShutdownDelay, "shutdown-delay", o.ShutdownDelay, "time between becoming unready and draining, for load balancers")
-	own.DurationVar(&o.ShutdownTimeout, "shutdown-timeout", cmp.Or(o.ShutdownTimeout, defaultShutdownTimeout), "limit for the whole shutdown")
+	o.defaultTimeout = o.ShutdownTimeout == 0
+	own.DurationVar(&o.ShutdownTimeout, "shutdown-timeout", cmp.Or(o.ShutdownTimeout, defaultShutdownTimeout), "`duration` that the whole shutdown may take; --grace adds to the default")
+	timeout := own.Lookup("shutdown-timeout")
+	timeout.Value = defaulted{timeout.Value.(flag.Getter), &o.defaultTimeout}
+	own.DurationVar(&o.Grace, "grace", o.Grace, "time for a tenant's running requests, streams and jobs to finish before a shutdown or a rebalancing moves it (at least 4s)")
 	own.BoolVar(&o.Verbose, "verbose", o.Verbose, "log at debug level")
 	own.BoolVar(&o.LogJSON, "log-json", o.LogJSON, "log in JSON")
 

@@ -86,8 +86,12 @@ type Options struct {
 	// ShutdownDelay is how long the replica keeps its tenants after it has become
 	// unready, so that load balancers can stop sending requests.
 	ShutdownDelay time.Duration
-	// ShutdownTimeout limits the whole shutdown, including the delay. The default is 30 s.
+	// ShutdownTimeout limits the whole shutdown, including the delay. The default is 30 s
+	// plus the grace period.
 	ShutdownTimeout time.Duration
+	// Grace, if not 0, sets fleet.Config.Grace: how long a shutdown or a rebalancing waits
+	// for a tenant's running requests, streams and jobs.
+	Grace time.Duration
 
 	// Logger replaces the default, which writes to standard error: the replica's
 	// lifecycle, and the warnings of the node and the fleet.
@@ -105,12 +109,15 @@ type Options struct {
 
 	variables   []string // the names that AddFlags has read
 	variableErr error
+
+	defaultTimeout bool // the user has not chosen ShutdownTimeout
 }
 
 // resolve validates o and returns it with the defaults filled in. It creates nothing.
 func (o Options) resolve(name string) (Options, error) {
 	o.ID = cmp.Or(strings.TrimSpace(o.ID), defaultID)
 	o.Data = cmp.Or(o.Data, name+"-data")
+	o.defaultTimeout = o.ShutdownTimeout == 0 || o.defaultTimeout && o.ShutdownTimeout == defaultShutdownTimeout
 	o.ShutdownTimeout = cmp.Or(o.ShutdownTimeout, defaultShutdownTimeout)
 	for _, step := range []func() error{
 		func() error { return cmp.Or(o.variableErr, checkName(name), checkID("--id", o.ID)) },
@@ -152,6 +159,8 @@ func (o *Options) checkDurations() error {
 	switch {
 	case o.TTL != 0 && tenure.ValidateTTL(o.TTL, tenure.MaxTTL) != nil:
 		return invalid("--ttl", o.TTL.String(), fmt.Sprintf("whole milliseconds from %v to %v", tenure.MinTTL, tenure.MaxTTL))
+	case o.Grace < 0:
+		return invalid("--grace", o.Grace.String(), "at least 0s")
 	case o.ShutdownTimeout < time.Second:
 		return invalid("--shutdown-timeout", o.ShutdownTimeout.String(), "at least 1s")
 	case o.ShutdownDelay < 0 || o.ShutdownDelay > o.ShutdownTimeout/2:

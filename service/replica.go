@@ -73,6 +73,7 @@ type Replica struct {
 	background        sync.WaitGroup
 	unready           atomic.Pointer[string] // the reason, or nil
 	lateRequests      task.Lull              // interrupted by each request during the shutdown
+	upgrades          sync.WaitGroup         // running requests that ask for another protocol
 	overdue           atomic.Bool            // the shutdown has exceeded its timeout
 	close, closeFleet func() error           // each runs once
 
@@ -86,6 +87,7 @@ type member interface {
 	Wrap(http.Handler) http.Handler
 	FromReplica(net.Addr) bool
 	Drain(context.Context) error
+	Drained() context.Context
 }
 
 var errClosed = errors.New("the replica is closed")
@@ -250,6 +252,7 @@ func Join[T any](ctx context.Context, r *Replica, cfg fleet.Config[T]) (*fleet.F
 	cfg.Name, cfg.Cluster, cfg.Replica, cfg.Addr, cfg.TLS = r.name, r.cluster, o.ID, o.Advertise, o.tls()
 	cfg.TTL, cfg.Logger = cmp.Or(o.TTL, cfg.TTL), cmp.Or(cfg.Logger, r.partLog)
 	cfg.MaxRunning, cfg.Affinity = cmp.Or(cfg.MaxRunning, fleet.AutoRunning), cfg.Affinity || o.Affinity
+	cfg.Grace = cmp.Or(o.Grace, cfg.Grace)
 	if cfg.Check == nil {
 		cfg.Check = r.store.Check
 	}
@@ -265,6 +268,8 @@ func Join[T any](ctx context.Context, r *Replica, cfg fleet.Config[T]) (*fleet.F
 	}
 	r.fleet, r.closeFleet, r.listener = f, sync.OnceValue(f.Close), f.Listener(r.listener)
 	r.AddMetrics(f.WriteMetrics)
+	o.Grace = cfg.Grace
+	r.allowForGrace()
 	if cfg.Alarm != nil {
 		warn := time.AfterFunc(10*time.Second, func() { r.log.Warn("no alarm runs until the program calls Serve") })
 		context.AfterFunc(r.serving, func() { warn.Stop() })

@@ -86,10 +86,15 @@ func (r *Replica) Serve(ctx context.Context, handler http.Handler) error {
 // the shutdown. Closing an idle connection instead would race with the next request.
 func (r *Replica) closeWhenUnready(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+		upgrades := len(req.Header["Upgrade"]) > 0
+		if upgrades {
+			r.upgrades.Add(1)
+			defer r.upgrades.Done()
+		}
 		if r.unready.Load() != nil {
 			r.lateRequests.Interrupt()
 			local, _ := req.Context().Value(http.LocalAddrContextKey).(net.Addr)
-			if !r.fleet.FromReplica(local) && req.Header.Get("Upgrade") == "" {
+			if !r.fleet.FromReplica(local) && !upgrades {
 				w.Header().Set("Connection", "close")
 			}
 		}
@@ -116,8 +121,7 @@ func closeUnusedAtShutdown(server *http.Server) {
 }
 
 func (r *Replica) shutDown(server *http.Server, cause error) error {
-	timeout := r.options.ShutdownTimeout
-	ctx, cancel := context.WithTimeout(context.Background(), timeout-timeout/closeShare)
+	ctx, cancel := context.WithTimeout(context.Background(), r.options.drainTimeout())
 	defer cancel()
 	var drainErr, stopErr error
 	if r.canHandOver(cause) {
@@ -126,6 +130,8 @@ func (r *Replica) shutDown(server *http.Server, cause error) error {
 		r.lateRequests.Await(ctx, 100*time.Millisecond) // Drain waited only for those of other replicas
 		if err := server.Shutdown(ctx); err != nil {
 			stopErr = fmt.Errorf("wait for running requests: %w", err)
+		} else {
+			r.awaitUpgrades(ctx)
 		}
 	}
 	_ = server.Close() // its only error is from the listener

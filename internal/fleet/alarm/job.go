@@ -39,6 +39,10 @@ func StartJob(ctx context.Context, job Job) error {
 	first := !t.jobReturned.Load()
 	s.Work.Go(func() {
 		defer release()
+		if !s.Mine(t.tenant) { // the tenant is about to move, and the job would be cut off
+			job.Done(ErrElsewhere)
+			return
+		}
 		job.Done(s.request(open, t.tenant, "job "+job.Name, call, job.Timeout, first, func(ctx context.Context, beginTrial func() error) error {
 			if err := open.Err(); err != nil {
 				return err // this request has entered a later tenure

@@ -34,6 +34,7 @@ const (
 	Erased
 	CloseDue
 	StillBusy // requests of a held tenant are running, and have not been cancelled
+	Postponed // like StillBusy, but one of them is long and has grace time left
 	Quiet
 	Closed   // Close has returned, with or without an error
 	TimedOut // Open, a request or Close hangs; the gate is closed, and the result is still to come

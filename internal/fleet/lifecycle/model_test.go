@@ -311,6 +311,12 @@ var progress = []action{
 		}
 		return true
 	}},
+	{"postpones a close", func(w *world, i id, r *replica) bool {
+		if r.Phase == Holding {
+			w.signal(i, Postponed)
+		}
+		return true
+	}},
 	{"routes a request", func(w *world, i id, r *replica) bool {
 		switch {
 		case !r.request:

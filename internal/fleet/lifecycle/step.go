@@ -85,6 +85,11 @@ func (s *step) handle(e Event) {
 			s.Reason = NoReason
 			s.enter(Serving, ResumeRequests)
 		}
+	case Postponed:
+		if s.Phase == Holding && s.Reason <= Shutdown && v.Gate == Held && !v.Stopped {
+			s.Queued = true
+			s.enter(Serving, ResumeRequests, QueueClose)
+		}
 	case Quiet:
 		if s.do(CallClose); s.Phase != Stuck {
 			s.Phase = Closing

@@ -50,8 +50,8 @@ type Reason uint8
 //
 // Up to Shutdown, the tenant keeps serving until streams have had their time and
 // it is its turn to close. A request cancels Idle meanwhile.
-// From Evicted on, requests are held immediately. Only Move lets
-// a held tenant return to Serving.
+// From Evicted on, requests are held immediately, and the tenant
+// cannot return to Serving.
 const (
 	NoReason Reason = iota
 	Idle

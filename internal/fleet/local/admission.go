@@ -14,6 +14,11 @@ type admission struct {
 	newest *request  // head of the list of running requests
 	used   time.Time // when the last request finished, other than background work
 	held   *hold     // nil while requests enter freely
+
+	// recheck is the timer of a close that waits for long requests. It fires early when one
+	// of them ends, so that the close precedes the client's next request.
+	recheck *time.Timer
+	awaited func(*request) bool
 }
 
 // A request is an element of an admission's list.
@@ -99,6 +104,12 @@ func (a *admission) leave(r *request) {
 	if !r.background {
 		a.used = time.Now()
 	}
+	if a.recheck != nil && a.awaited(r) {
+		if a.recheck.Stop() {
+			a.recheck.Reset(0)
+		}
+		a.recheck = nil
+	}
 	if h := a.held; h != nil {
 		h.stalls = 0
 		if a.newest == nil && h.quiet != nil {
@@ -106,6 +117,14 @@ func (a *admission) leave(r *request) {
 			h.quiet = nil
 		}
 	}
+}
+
+// hurryAtEndOf makes a timer fire as soon as a request that matches has left.
+func (a *admission) hurryAtEndOf(match func(*request) bool, timer *time.Timer) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.awaited = match
+	a.recheck = timer
 }
 
 // noteSent records that a stream has sent a piece. isStream makes r a stream.

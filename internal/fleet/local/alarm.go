@@ -8,7 +8,6 @@ import (
 	"example.com/tenure"
 	"example.com/tenure/holder"
 	"example.com/tenure/internal/fleet/alarm"
-	"example.com/tenure/internal/fleet/lifecycle"
 	"example.com/tenure/internal/fleet/running"
 )
 
@@ -21,7 +20,7 @@ func (s *Tenants[T]) Responsible(name string) bool {
 		return false
 	}
 	if r := s.lookup(name); r.tenancy != nil {
-		return r.Phase == lifecycle.Serving
+		return s.startsJobs(r)
 	}
 	mine, _ := s.responsible(name, s.table.Nominee)
 	return mine

@@ -53,16 +53,20 @@ func (s *Tenants[T]) closeInTurn(c *closing, class class, start func()) {
 func (s *Tenants[T]) queueClose(r *record[T], p *tenancy[T]) {
 	c := p.closing
 	inGrace := func(q *request) bool { return !q.sent.IsZero() && !q.began.After(c.wanted) && !s.graceOver(c, q.began) }
+	again := func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if r.tenancy == p && r.Queued {
+			s.queueClose(r, p)
+		}
+	}
 	s.closeInTurn(c, bulk, func() {
-		if r.Reason > lifecycle.Idle && p.requests.contains(inGrace) {
-			time.AfterFunc(s.limits.moment, func() {
-				s.mu.Lock()
-				defer s.mu.Unlock()
-				if r.tenancy == p && r.Queued {
-					s.queueClose(r, p)
-				}
-			})
-		} else {
+		switch {
+		case s.awaitsLongWork(r):
+			p.requests.hurryAtEndOf(s.isLongWork, time.AfterFunc(s.limits.longWork, again))
+		case r.Reason > lifecycle.Idle && p.requests.contains(inGrace):
+			time.AfterFunc(s.limits.moment, again)
+		default:
 			s.signal(r.name, lifecycle.CloseDue)
 		}
 		if r.Phase == lifecycle.Serving {
@@ -131,14 +135,20 @@ func (s *Tenants[T]) Reopen(name string, cause error) <-chan struct{} {
 }
 
 // awaitRequests waits until no request of a held tenant runs. It returns false if the
-// tenant is served again, because the taker has withdrawn.
+// tenant is served again, because the taker has withdrawn or a long request has time left.
 func (s *Tenants[T]) awaitRequests(r *record[T], p *tenancy[T], quiet <-chan struct{}) bool {
 	began := time.Now()
 	check := time.NewTicker(s.limits.holdCheck)
 	defer check.Stop()
 	for {
 		s.mu.Lock()
-		if s.signal(r.name, lifecycle.StillBusy); r.Phase == lifecycle.Serving {
+		inGrace := s.graceLeft(r) > 0
+		if s.awaitsLongWork(r) {
+			s.signal(r.name, lifecycle.Postponed)
+		} else {
+			s.signal(r.name, lifecycle.StillBusy)
+		}
+		if r.Phase == lifecycle.Serving {
 			s.mu.Unlock()
 			return false
 		}
@@ -150,9 +160,11 @@ func (s *Tenants[T]) awaitRequests(r *record[T], p *tenancy[T], quiet <-chan str
 			return true
 		}
 		// A stream has no end to wait for. One that is still sending gets a moment to finish.
-		if time.Since(began) < s.limits.moment {
+		switch {
+		case inGrace:
+		case time.Since(began) < s.limits.moment:
 			p.requests.cancelStreams(s.limits.moment)
-		} else {
+		default:
 			p.requests.cancelStreams(0)
 		}
 		select {
@@ -169,14 +181,9 @@ func (s *Tenants[T]) awaitRequests(r *record[T], p *tenancy[T], quiet <-chan str
 }
 
 // graceOver reports whether a request has had its time to finish. That counts from the
-// request's start, or from the decision to close if that is later. A drain decides for all
-// tenants, so that long requests cost it one grace period. The caller holds the lock.
+// request's start, or from the decision to close if that is later. The caller holds the lock.
 func (s *Tenants[T]) graceOver(c *closing, began time.Time) bool {
-	decided := time.Since(c.wanted)
-	if s.leaving() {
-		decided = max(decided, time.Since(s.leftAt))
-	}
-	return min(decided, time.Since(began)) >= s.limits.grace
+	return min(s.sinceDecision(c), time.Since(began)) >= s.limits.grace
 }
 
 // relieve admits held requests that the running ones may be waiting for, while

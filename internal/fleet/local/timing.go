@@ -8,6 +8,7 @@ type timing struct {
 	moment       time.Duration // that an ordinary request is expected to take at most
 	holdCheck    time.Duration // between two checks of a held tenant's requests
 	grace        time.Duration // for running requests, so that held ones can still be served
+	longWork     time.Duration // after which Config.Grace serves other requests beside a running one
 	reliefAny    time.Duration // for which a stalled hold may admit any request
 	reliefNested time.Duration // for which it may admit nested requests
 	slowOwner    time.Duration // after which requests go to an owner that has not handed over
@@ -28,6 +29,7 @@ func newTiming(patience time.Duration) timing {
 		moment: patience / 50, holdCheck: max(patience/100, time.Millisecond), grace: patience * 4 / 5,
 		reliefAny: patience / 5, reliefNested: patience * 3 / 5, slowOwner: patience / 50,
 		wakeWait: patience * 4 / 5, shedWait: patience / 10,
+		longWork:   patience / 5,
 		fastClose:  patience / 5,
 		closeStall: stall{after: 2 * patience, request: 2 * patience, all: 2 * patience},
 		openStall:  stall{after: 3 * patience, request: patience * 2 / 5, all: 3 * patience},

@@ -1,0 +1,58 @@
+package local
+
+import (
+	"time"
+
+	"example.com/tenure/internal/fleet/lifecycle"
+	"example.com/tenure/internal/fleet/placement"
+)
+
+// This file implements Config.Grace. A tenant with long requests stays in the phase Serving
+// until they have finished. If a request turns out to be long only after the tenant is held,
+// the tenant is served again. The caller of every method except isLongWork holds the lock.
+
+// sinceDecision returns how long a tenant has had a reason to close. A drain decides for all
+// tenants, so that long requests cost it one grace period.
+func (s *Tenants[T]) sinceDecision(c *closing) time.Duration {
+	if s.leaving() {
+		return max(time.Since(c.wanted), time.Since(s.leftAt))
+	}
+	return time.Since(c.wanted)
+}
+
+// graceLeft returns how much of Config.Grace an open tenant has left. Only a planned close
+// of a healthy tenant has any.
+func (s *Tenants[T]) graceLeft(r *record[T]) time.Duration {
+	if s.Grace == 0 || s.stopped() || r.tenancy.gate() != lifecycle.Held {
+		return 0
+	}
+	wanted := r.Reason == lifecycle.Move && s.table.Tenant(r.name).Taker.Runs()
+	if !wanted && r.Reason != lifecycle.Shutdown {
+		return 0
+	}
+	switch s.table.Vacates(s.table.Peer(s.Me)) {
+	case "", placement.Leaving, placement.Cordoned:
+		return max(s.Grace-s.sinceDecision(r.tenancy.closing), 0)
+	}
+	return 0 // this replica has a fault
+}
+
+// awaitsLongWork reports whether an open tenant's close must wait for a running request.
+func (s *Tenants[T]) awaitsLongWork(r *record[T]) bool {
+	return s.graceLeft(r) > 0 && r.tenancy.requests.contains(s.isLongWork)
+}
+
+// isLongWork reports whether a request takes too long to hold other requests for, and does
+// not count as hung.
+func (s *Tenants[T]) isLongWork(q *request) bool {
+	age := time.Since(q.began)
+	hangs := q.sent.IsZero() && s.HungAfter > 0 && age >= max(s.HungAfter, q.timeout)
+	return age >= s.limits.longWork && !hangs
+}
+
+// startsJobs reports whether an open tenant may start alarms and jobs. Those that become due
+// in the second half of the grace period wait for the next owner, so that they are not cut off.
+func (s *Tenants[T]) startsJobs(r *record[T]) bool {
+	left := s.graceLeft(r)
+	return r.Phase == lifecycle.Serving && (left == 0 || left > s.Grace/2)
+}
