@@ -17,6 +17,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"example.com/tenure"
@@ -32,7 +33,7 @@ type Config struct {
 	// may be a DNS name or a TCP load balancer for several nodes: the client
 	// reconnects when the node behind it cannot serve.
 	Addrs []string
-	// Network replaces TCP.
+	// Network replaces TCP. Holders then have no lifeline; see holder.Config.
 	Network Network
 	// TLS is required if the nodes use TLS.
 	TLS *auth.TLS
@@ -74,6 +75,8 @@ type Client struct {
 	life context.Context // ends at Close
 	end  context.CancelFunc
 
+	leader atomic.Pointer[string] // the address that a node last gave as its leader's
+
 	mu     sync.Mutex
 	hint   string        // the leader's address, as far as it is known
 	turn   int           // which of the addresses is tried next
@@ -99,6 +102,7 @@ func Dial(cfg Config) (*Client, error) {
 	if err := cfg.TLS.Validate(); err != nil {
 		return nil, err
 	}
+	lifeline := route.SupportsLifeline(cfg.Network)
 	if cfg.Network == nil || cfg.Network == wire.TCP() {
 		cfg.Network = route.RoundRobin(wire.TCP(), net.DefaultResolver.LookupHost)
 	}
@@ -115,6 +119,9 @@ func Dial(cfg Config) (*Client, error) {
 		Largest:  func() time.Duration { return tenure.MaxTTL },
 		Done:     c.life.Done(),
 		Stopped:  func() error { return errClosed },
+	}
+	if lifeline {
+		c.router.Lifeline = &route.Lifeline{Store: c, Pool: c.conns, Addrs: c.known, TLS: cfg.TLS, Stopped: c.life.Done()}
 	}
 	c.store = c.router.Store()
 	owners.Cluster(func() []string { return cfg.Addrs })
@@ -171,6 +178,14 @@ func (c *Client) endpoint(ctx context.Context) (route.Endpoint, error) {
 	return attempt{route.Remote{Conn: conn, Flags: flags, Told: told}, c, addr}, nil
 }
 
+// known returns the configured addresses and the latest known leader's. It takes no lock.
+func (c *Client) known() []string {
+	if leader := c.leader.Load(); leader != nil && !slices.Contains(c.cfg.Addrs, *leader) {
+		return append(slices.Clip(c.cfg.Addrs), *leader)
+	}
+	return c.cfg.Addrs
+}
+
 // choose returns the address for the next attempt, and whether the node there
 // should pass the request on.
 func (c *Client) choose() (addr string, forward bool) {
@@ -218,6 +233,7 @@ func (c *Client) told(n *wire.NotLeader) {
 		return
 	}
 	c.hint, c.missed = n.LeaderAddr, 0
+	c.leader.Store(&n.LeaderAddr)
 }
 
 // An attempt is one use of a connection, and notes whether it led anywhere.

@@ -76,6 +76,7 @@ func Join[T any](ctx context.Context, cfg Config[T]) (*Fleet[T], error) {
 	if cfg.Open != nil {
 		f.holder, err = holder.New(holder.Config{
 			Store: cfg.Cluster, Replica: cfg.Replica, TTL: cfg.TTL, Margin: cfg.Margin, Clock: cfg.Clock, Logger: cfg.Logger.Named("holder"),
+			DisableLifeline: true, // a starved replica should lose its tenants
 		})
 		if err != nil {
 			return nil, err

@@ -430,6 +430,11 @@ func (h *Holder) makeLease(a *acquisition, g tenure.Grant, sentAt time.Duration)
 		delete(h.doubtful, a.key)
 	}
 	h.leases[a.key] = l // in place of one whose release is not answered yet, if there is one
+	first := h.roster.empty()
+	h.roster.add(l)
+	if first && h.lifeline != nil {
+		h.lifeline.arm()
+	}
 	if h.renewals.set(&l.renewal, h.cadence.firstRenewal(sentAt)) {
 		h.nudge()
 	}

@@ -53,6 +53,16 @@ type Config struct {
 	// Logger hears of lost, expired and resumed leases and of a store that
 	// doesn't answer. nil is silence.
 	Logger hclog.Logger
+
+	// DisableLifeline lets leases and locks expire when so many goroutines compute
+	// that ordinary renewals are too slow. Set it if a starved process should
+	// lose its keys to another one.
+	//
+	// By default the holder then renews over a connection of its own, the lifeline.
+	// That needs a Unix system, and a Store that is a node or a client without a
+	// custom Network. A type that wraps one of them has no lifeline. A node's
+	// lifeline leads to the other nodes, which must be a healthy majority.
+	DisableLifeline bool
 }
 
 // incarnationBytes is the length of the random part of an owner: 16 base32

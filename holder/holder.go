@@ -12,8 +12,10 @@ import (
 	"time"
 
 	"example.com/tenure"
+	"example.com/tenure/internal/congestion"
 	"example.com/tenure/internal/logqueue"
 	"example.com/tenure/internal/owners"
+	"example.com/tenure/internal/route"
 )
 
 // ErrClosed is the cause of what a call on a closed holder returns, and of the
@@ -28,6 +30,10 @@ type Holder struct {
 	clock   tenure.Clock
 	log     *logqueue.Logger
 	cadence cadence
+
+	scheduler congestion.Probe
+	lifeline  *lifeline // nil if it is disabled or the store offers none
+	roster    roster    // changed with the lock held
 
 	life     context.Context // ends, with ErrClosed as cause, at the call of Close
 	end      context.CancelCauseFunc
@@ -49,11 +55,20 @@ type Holder struct {
 	troubled  bool         // the newest renewal got no answer
 	warnings  warningLimit // about single leases
 	figures   figures
+
+	starvation starvation
 }
 
 // New starts a holder. It sends nothing yet; Close stops it. A malformed
 // configuration is a [*tenure.InvalidError].
 func New(cfg Config) (*Holder, error) {
+	if lifeline := route.LifelineOf(cfg.Store); lifeline != nil {
+		return start(cfg, lifeline)
+	}
+	return start(cfg, nil)
+}
+
+func start(cfg Config, dialer dialer) (*Holder, error) {
 	cfg, err := cfg.validate()
 	if err != nil {
 		return nil, err
@@ -76,6 +91,10 @@ func New(cfg Config) (*Holder, error) {
 		h.log.Warn("cannot record the owner; after a crash its leases must expire", "owner", h.owner, "error", err)
 	}
 	h.life, h.end = context.WithCancelCause(context.Background())
+	if dialer != nil && !cfg.DisableLifeline {
+		h.lifeline = newLifeline(h, dialer)
+		h.running.Go(h.lifeline.maintain)
+	}
 	h.running.Go(h.keep)
 	return h, nil
 }
@@ -191,6 +210,7 @@ func (h *Holder) finishClose(ctx context.Context, leases []*Lease) error {
 		h.finish(l, l.fenced())
 	}
 	h.warnings.summarize(h.log)
+	h.logClosings(h.clock.Now())
 	over := len(h.doubtful) == 0 // else a release was given up, and who outlives this process can make up for it
 	h.mu.Unlock()
 	if unreleased > 0 {

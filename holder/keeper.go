@@ -58,10 +58,14 @@ func (h *Holder) tick() time.Duration {
 	for l := h.deadlines.due(now); l != nil; l = h.deadlines.due(now) {
 		h.review(l, now)
 	}
+	h.watchScheduler(now) // first, because the goroutine that starts last runs first
 	h.sendRenewals(now)
 	h.sendReturns(now)
 	if now >= h.warnings.until {
 		h.warnings.summarize(h.log)
+	}
+	if now >= h.starvation.logClosingsAt {
+		h.logClosings(now)
 	}
 	return h.untilNext(now)
 }
@@ -74,7 +78,7 @@ func (h *Holder) untilNext(now time.Duration) time.Duration {
 	if at, ok := h.deadlines.earliest(); ok {
 		wait = min(wait, at-now)
 	}
-	if len(h.leases) > 0 || h.warnings.pending() {
+	if len(h.leases) > 0 || h.warnings.pending() || h.unloggedClosings() > 0 {
 		wait = min(wait, lookout)
 	}
 	if at, ok := h.returns.next(); ok {
@@ -86,6 +90,7 @@ func (h *Holder) untilNext(now time.Duration) time.Duration {
 // review does what the fence and the rules about a lease that nobody serves
 // ask for now, and marks when to look again. It is called with the lock held.
 func (h *Holder) review(l *Lease, now time.Duration) {
+	h.catchUp(l, now)
 	l.unbindIfPast(now)
 	if l.orphaned != nil && now >= l.fence && l.phase < ending {
 		h.lose(l, l.orphaned)
@@ -107,6 +112,17 @@ func (h *Holder) review(l *Lease, now time.Duration) {
 	}
 	if h.deadlines.set(&l.deadline, next) {
 		h.nudge()
+	}
+}
+
+// catchUp takes in the lifeline's renewals, and counts a gate that has closed at its fence.
+// If the fence has passed afterwards, only the keeper can open the gate again. It is called
+// with the lock held.
+func (h *Holder) catchUp(l *Lease, now time.Duration) {
+	l.fence = max(l.fence, l.gate.until(now))
+	if now >= l.fence && l.phase == serving && !l.expired {
+		l.expired = true
+		h.figures.expired++
 	}
 }
 

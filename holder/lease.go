@@ -24,14 +24,16 @@ type Lease struct {
 	gate      gate
 	bound     atomic.Pointer[boundContext] // nil until somebody asks for it, and once the gate has closed
 	done      chan struct{}                // closed when phase becomes over
+	listing   listing
 
 	collectedAs string // the request id that was given to Collect, or ""
 
 	// Everything below is guarded by holder.mu.
 
 	phase   phase
+	expired bool          // the gate was counted as closed at its present fence
 	granted time.Duration // the TTL that holds
-	fence   time.Duration // of the newest grant; the gate's while it is not shut
+	fence   time.Duration // of the newest grant, as of the last catchUp
 
 	renewal  mark          // when the next renewal is due, unless one is on its way
 	deadline mark          // when the keeper has to look at the lease for another reason
@@ -118,9 +120,13 @@ func (l *Lease) record() tenure.Record {
 // shut is the fence of a gate that is closed for good. No clock reads less.
 const shut = time.Duration(math.MinInt64)
 
+// lapsed replaces a fence that was seen to have passed. The keeper can resume the lease,
+// but the lifeline cannot.
+const lapsed = shut + 1
+
 // A gate is what a check loads and nothing else, so that checks on all cores
-// share lines of memory that only a renewal writes. Everything but pass is
-// called with the holder's lock held.
+// share lines of memory that only a renewal writes. Only advance and shutFor
+// need the holder's lock.
 type gate struct {
 	fence atomic.Int64 // a time.Duration: open while the clock reads less
 	// untried says that no check has passed since the lease was resumed. The
@@ -135,7 +141,7 @@ type gate struct {
 // a gate that was shut while the caller was between the two is seen shut.
 func (g *gate) pass(clock tenure.Clock) bool {
 	now := g.read(clock)
-	if now >= time.Duration(g.fence.Load()) {
+	if now >= time.Duration(g.fence.Load()) && now >= g.until(now) {
 		return false
 	}
 	if g.untried.Load() {
@@ -158,9 +164,37 @@ func (g *gate) read(clock tenure.Clock) time.Duration {
 // advance moves the fence forward. It never moves it back, nor opens a gate
 // that is shut.
 func (g *gate) advance(fence time.Duration) {
-	if old := time.Duration(g.fence.Load()); old != shut && fence > old {
-		g.fence.Store(int64(fence))
+	for {
+		old := time.Duration(g.fence.Load())
+		if old == shut || fence <= old || g.replace(old, fence) {
+			return
+		}
 	}
+}
+
+// prolong is advance for a gate that is still open. It is safe against a pause before the
+// swap: if anybody finds the gate closed meanwhile, until makes the swap fail.
+func (g *gate) prolong(fence time.Duration, clock tenure.Clock) {
+	for {
+		old := time.Duration(g.fence.Load())
+		if g.read(clock) >= old || fence <= old || g.replace(old, fence) {
+			return
+		}
+	}
+}
+
+// until returns the fence. If that has passed, it marks the gate as lapsed.
+func (g *gate) until(now time.Duration) time.Duration {
+	for {
+		fence := time.Duration(g.fence.Load())
+		if now < fence || fence <= lapsed || g.replace(fence, lapsed) {
+			return fence
+		}
+	}
+}
+
+func (g *gate) replace(old, fence time.Duration) bool {
+	return g.fence.CompareAndSwap(int64(old), int64(fence))
 }
 
 // shutFor closes the gate for good. A later reason replaces the one before.
@@ -190,7 +224,8 @@ func (l *Lease) AssertHeld() error {
 // Remaining returns how long the gate stays open if no renewal succeeds: 0 if
 // it is closed.
 func (l *Lease) Remaining() time.Duration {
-	now, fence := l.holder.clock.Now(), time.Duration(l.gate.fence.Load())
+	now := l.holder.clock.Now()
+	fence := l.gate.until(now)
 	if now >= fence { // not by their difference, which overflows where the clock has failed
 		return 0
 	}

@@ -10,6 +10,7 @@ import (
 // figures count what becomes of leases. The holder's lock guards them.
 type figures struct {
 	lost, resumed uint64
+	expired       uint64     // gates that closed at their fences
 	least         [2]float64 // part of a TTL that was left at a renewal, in this minute and the one before
 	minute        time.Duration
 }
@@ -45,11 +46,33 @@ func (h *Holder) WriteMetrics(w io.Writer) error {
 	h.figures.turn(h.clock.Now())
 	f, leases := h.figures, len(h.leases)
 	h.mu.Unlock()
+	fenced, left := h.fences()
 	var out exposition.Writer
 	out.Gauge("tenure_holder_leases", "Leases that the holder keeps.", float64(leases))
+	out.Gauge("tenure_holder_fenced_leases", "Leases whose gate is closed because they were not renewed in time.", float64(fenced))
+	out.Counter("tenure_holder_fenced_total", "Gates that closed because their lease was not renewed in time.", f.expired)
 	out.Counter("tenure_holder_lost_total", "Leases that the store reported as lost.", f.lost)
 	out.Counter("tenure_holder_resumed_total", "Leases that were renewed after their gate had closed.", f.resumed)
-	out.Gauge("tenure_holder_least_ttl_left_ratio", "Smallest fraction of its TTL that a lease had left at renewal, over the last one to two minutes.", min(f.least[0], f.least[1]))
+	out.Gauge("tenure_holder_least_ttl_left_ratio", "Smallest fraction of its TTL that a lease has left now, or had left at a renewal in the last one to two minutes.", min(left, f.least[0], f.least[1]))
+	out.Gauge("tenure_holder_scheduler_delay_seconds", "Longest wait of a goroutine for a CPU in the last minute, measured while the holder has leases.", h.scheduler.Peak().Seconds())
 	_, err := out.WriteTo(w)
 	return err
+}
+
+// fences returns how many gates are closed at their fences, and the smallest fraction of
+// the TTL that any lease has left. It skips leases that are being released or forgotten.
+func (h *Holder) fences() (fenced int, least float64) {
+	least = 1
+	now := h.clock.Now()
+	for l := range h.roster.all() {
+		switch fence := l.gate.until(now); {
+		case fence == shut:
+		case now >= fence:
+			fenced++
+			least = 0
+		default:
+			least = min(least, float64(fence-now)/float64(h.cadence.ttl))
+		}
+	}
+	return fenced, least
 }

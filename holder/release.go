@@ -87,6 +87,7 @@ func (h *Holder) beginRelease(l *Lease, reason *tenure.FencedError) (first bool,
 		return false, nil, 0
 	}
 	h.releases.Add(1)
+	h.catchUp(l, h.clock.Now())
 	l.phase = ending
 	l.gate.shutFor(reason)
 	l.unbind()

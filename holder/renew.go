@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"example.com/tenure"
+	"example.com/tenure/internal/congestion"
 )
 
 // sendRenewals sends every renewal that is due, in batches of leases that have
@@ -18,6 +19,7 @@ func (h *Holder) sendRenewals(now time.Duration) {
 			break
 		}
 		l.sending = true
+		h.catchUp(l, now)
 		late := 0
 		if now >= l.fence {
 			late = l.late + 1
@@ -42,12 +44,17 @@ func (h *Holder) startRenewal(batch []*Lease, timeout time.Duration) {
 	h.running.Go(func() { h.renew(batch, timeout) })
 }
 
-// renew sends one batch and takes in the answers.
-func (h *Holder) renew(batch []*Lease, timeout time.Duration) {
+func (h *Holder) renewRequest(batch []*Lease) tenure.RenewRequest {
 	req := tenure.RenewRequest{Owner: h.owner, Renewals: make([]tenure.Renewal, len(batch))}
 	for i, l := range batch {
 		req.Renewals[i] = tenure.Renewal{Key: l.key, Epoch: l.epoch, TTL: h.cadence.ttl}
 	}
+	return req
+}
+
+// renew sends one batch and takes in the answers.
+func (h *Holder) renew(batch []*Lease, timeout time.Duration) {
+	req := h.renewRequest(batch)
 	ctx, cancel := h.attempt(h.life, timeout)
 	defer cancel()
 	sentAt := h.clock.Now()
@@ -104,6 +111,7 @@ func (h *Holder) settleOne(l *Lease, result tenure.Result, sentAt, now time.Dura
 	if l.phase >= ending {
 		return false // an answer that comes after the release was called opens nothing
 	}
+	h.catchUp(l, now)
 	switch {
 	case errors.Is(result.Err, tenure.ErrLost):
 		h.lose(l, result.Err)
@@ -140,6 +148,7 @@ func (h *Holder) extend(l *Lease, granted, sentAt, now time.Duration) (resumed b
 		return false
 	}
 	l.spent = 0
+	l.expired = false
 	resumed = passed && l.phase == serving
 	if resumed && l.options&Presence == 0 && !l.gate.untried.Load() {
 		l.gate.untried.Store(true) // before the gate opens, or a pass would be missed
@@ -178,7 +187,7 @@ func (l *Lease) misnamed(r tenure.Record) error {
 func (h *Holder) logTrouble(failed int, err error) {
 	switch {
 	case failed > 0 && !h.troubled:
-		h.log.Warn("renewals get no answer, trying on", "leases", failed, "error", err)
+		h.log.Warn("renewals get no answer, trying on", "leases", failed, "error", err, congestion.Field, h.schedulerDelay())
 	case failed == 0 && h.troubled:
 		h.log.Info("renewals are answered again")
 	}
@@ -193,6 +202,7 @@ func (h *Holder) finish(l *Lease, reason *tenure.FencedError) {
 	l.unbind()
 	h.renewals.remove(&l.renewal)
 	h.deadlines.remove(&l.deadline)
+	h.roster.remove(l)
 	if h.leases[l.key] == l {
 		delete(h.leases, l.key)
 	}

@@ -96,6 +96,7 @@ type Node struct {
 // can't be read, or is another node's, is an error that names it and what to
 // do; nothing was changed then. ctx bounds Open only.
 func Open(ctx context.Context, cfg Config) (*Node, error) {
+	network := cfg.Network
 	cfg, err := cfg.validate()
 	if err != nil {
 		return nil, err
@@ -128,6 +129,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 		n.teardown()
 		return nil, err
 	}
+	n.offerLifeline(network)
 	return n, nil
 }
 

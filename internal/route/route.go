@@ -73,6 +73,8 @@ type Router struct {
 	Stopped func() error
 	// Single is to make one attempt, whatever comes of it.
 	Single bool
+	// Lifeline is nil if the store offers none.
+	Lifeline *Lifeline
 }
 
 // Store returns the store that sends its requests with r.
