@@ -127,3 +127,28 @@ func TestMigrationProblemOutlastsSleep(t *testing.T) {
 		}
 	})
 }
+
+func TestBriefJobFailureIsNotListed(t *testing.T) {
+	var failing atomic.Bool
+	withAlarms(t, func(w *world, all []*replica, a *agenda) {
+		failing.Store(true)
+		w.must(a.set(all[0], "ann", time.Second, 2*time.Second, time.Hour))
+		time.AfterFunc(1500*time.Millisecond, func() { failing.Store(false) })
+		for range 100 {
+			time.Sleep(100 * time.Millisecond)
+			if listed, _ := w.jobProblems(""); listed > 0 {
+				w.Fatal("the tenant is listed")
+			}
+		}
+	}, func(c *fleet.Config[*book]) {
+		next := c.NextAlarm
+		c.NextAlarm = func(ctx context.Context, b *book) (time.Time, error) {
+			if failing.Load() {
+				alarm.ReportJobs(ctx, errors.New("try again"))
+			} else {
+				alarm.ReportJobs(ctx, nil)
+			}
+			return next(ctx, b)
+		}
+	})
+}

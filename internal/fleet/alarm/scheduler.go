@@ -105,8 +105,9 @@ type entry struct {
 
 	backoff
 	notBefore         instant
-	keepUntil         instant            // it may be reopening
-	failing, jobFails bool               // as reported
+	keepUntil         instant // it may be reopening
+	failing, jobFails bool    // as reported
+	jobsFailSince     instant
 	cancel            context.CancelFunc // of the request that is under way
 	entered           bool               // that request has stopped waiting
 
@@ -372,6 +373,9 @@ func (s *Scheduler) report(e *entry, err error) {
 func (s *Scheduler) reportJobs(e *entry, err error) {
 	if err != nil || e.jobFails {
 		s.ReportJobs(e.tenant, err)
+	}
+	if !e.jobFails {
+		e.jobsFailSince = now()
 	}
 	e.jobFails = err != nil
 }

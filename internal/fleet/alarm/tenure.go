@@ -23,6 +23,9 @@ const (
 	ringSlice = 100 * time.Millisecond
 	// maxDelay limits a measured delay, so that a time in 1970 cannot overflow the metric's sum.
 	maxDelay = 24 * time.Hour
+	// jobsConfirmed is how long jobs must fail before the hint says so. A failure that the next
+	// attempts resolve then costs no commit and raises no alert.
+	jobsConfirmed = 15 * time.Second
 )
 
 var errStillDue = errors.New("the tenant's Alarm keeps returning nil while NextAlarm reports the same time; remove or reschedule the work in Alarm")
@@ -62,6 +65,7 @@ type Tenure struct {
 	own     hint          // its time is never while the tenure has none
 	written uint64        // attempts to write a hint
 	due     instant       // what NextAlarm returned last
+	failing bool          // what the hint should say about the jobs
 	tidyAt  instant       // when to remove outdated hints
 }
 
@@ -122,6 +126,7 @@ func (t *Tenure) round(ctx context.Context, exact bool) error {
 	next, err := t.next(ctx)
 	if err == nil {
 		t.due = next
+		t.failing = t.jobFails.Load() && t.jobsKeepFailing()
 		if t.s.Hints && (next < t.own.at || exact && (next > t.own.at || t.misstatesJobs())) {
 			err = t.replaceHint(ctx, next)
 		}
@@ -136,9 +141,17 @@ func (t *Tenure) round(ctx context.Context, exact bool) error {
 	return err
 }
 
+// jobsKeepFailing reports whether a failure has lasted, or will last, for jobsConfirmed.
+func (t *Tenure) jobsKeepFailing() (confirmed bool) {
+	t.withEntry(func(e *entry) {
+		confirmed = e.jobsFailSince <= after(-jobsConfirmed) || t.due > after(jobsConfirmed) || slices.ContainsFunc(e.hints, hint.failing)
+	})
+	return confirmed
+}
+
 // misstatesJobs reports whether a job has begun or ceased to fail since the hint was written.
 func (t *Tenure) misstatesJobs() bool {
-	return t.own.at != never && t.own.failing() != t.jobFails.Load()
+	return t.own.at != never && t.own.failing() != t.failing
 }
 
 // withEntry changes the tenant's entry, unless the tenure has ended.
@@ -169,7 +182,7 @@ func (t *Tenure) setTimer() {
 func (t *Tenure) replaceHint(ctx context.Context, at instant) error {
 	t.written++
 	h := hint{at: at, epoch: t.epoch, n: t.written}
-	if t.jobFails.Load() {
+	if t.failing {
 		h.n += keys.FailingHint
 	}
 	if at != never {
