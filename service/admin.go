@@ -25,6 +25,7 @@ func (r *Replica) serveAdmin(l net.Listener) {
 	mux.HandleFunc("GET /metrics", r.serveMetrics)
 	mux.HandleFunc("GET /debug/pprof/{name...}", serveProfile)
 	r.admin = &http.Server{Handler: mux, ReadHeaderTimeout: headerTimeout, IdleTimeout: 5 * time.Minute}
+	r.idle.track(r.admin, func(net.Addr) bool { return false })
 	r.background.Go(func() { r.fail(fmt.Errorf("serve --admin: %w", r.admin.Serve(l))) })
 }
 

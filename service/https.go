@@ -46,7 +46,7 @@ func (p *keyPair) load() (*tls.Certificate, error) {
 		return p.current, nil
 	}
 	p.cert, p.key = cert, key
-	pair, err := tls.X509KeyPair(cert, key)
+	pair, err := input.KeyPair(cert, key)
 	if err = cmp.Or(certErr, keyErr, err); err != nil {
 		return p.current, fmt.Errorf("--https-cert %s with --https-key %s: %w", p.certFile, p.keyFile, err)
 	}

@@ -59,6 +59,7 @@ type Replica struct {
 	location *durable.Location
 	store    *durable.Store
 	listener net.Listener
+	idle     *idleConns
 	https    *keyPair // nil without --https-cert
 	admin    *http.Server
 	fleet    member // nil before Join
@@ -127,6 +128,8 @@ func Start(ctx context.Context, name string, options *Options) (*Replica, error)
 	r.setUnready("starting")
 	r.AddMetrics(r.store.WriteMetrics)
 	r.openLogs()
+	r.idle = r.newIdleConns()
+	r.background.Go(func() { r.idle.watch(r.alive) })
 	if err = r.open(ctx); err == nil {
 		err = r.awaitDependencies(ctx)
 	}
@@ -217,6 +220,9 @@ func (r *Replica) logOptions() {
 	for _, miss := range settings.NearMisses(os.Environ(), o.variables) {
 		r.log.Warn("ignoring an unknown environment variable", "name", miss.Name, "similar", miss.Meant)
 	}
+	if listed := settings.OtherCase(o.ID, o.Peers); listed != "" {
+		r.log.Warn("--id and an ID in --peers differ only in case, so this replica does not vote", "id", o.ID, "listed", listed)
+	}
 	voters := len(o.Peers)
 	if voters > 0 && o.nodeAddr() == "" {
 		r.log.Info("this replica is a client and does not vote, because --peers does not list it", "id", o.ID)
@@ -266,7 +272,7 @@ func Join[T any](ctx context.Context, r *Replica, cfg fleet.Config[T]) (*fleet.F
 	if err != nil {
 		return nil, cmp.Or(context.Cause(r.alive), err)
 	}
-	r.fleet, r.closeFleet, r.listener = f, sync.OnceValue(f.Close), f.Listener(r.listener)
+	r.fleet, r.closeFleet, r.listener = f, sync.OnceValue(f.Close), f.Listener(roomyListener{r.listener, r.idle})
 	r.AddMetrics(f.WriteMetrics)
 	o.Grace = cfg.Grace
 	r.allowForGrace()

@@ -45,6 +45,7 @@ func (r *Replica) Serve(ctx context.Context, handler http.Handler) error {
 	if r.options.ConfigureServer != nil {
 		r.options.ConfigureServer(server)
 	}
+	r.idle.track(server, r.fleet.FromReplica) // closing a replica's connection could fail a forwarded request
 	listener, err := r.clientListener(server)
 	if err != nil {
 		return errors.Join(fmt.Errorf("service: %w", err), r.Close())

@@ -1,0 +1,5 @@
+//go:build !linux
+
+package service
+
+func countDescriptors() (used, limit int) { return 0, 0 }
