@@ -80,7 +80,8 @@ func (e *CallError) Is(target error) bool {
 // if the name is empty or taken.
 //
 // The argument and the result pass through JSON, also when the tenant is local. Of the
-// context, the deadline and the mark of [Background] reach another replica.
+// context, the deadline, the mark of [Background] and the values of Config.Propagator reach
+// another replica.
 // The error is a [*CallError], so put errors that callers must tell apart in the result.
 func Register[T, In, Out any](f *Fleet[T], name string, serve func(ctx context.Context, t T, in In) (Out, error)) func(ctx context.Context, tenant string, in In) (Out, error) {
 	decode := method[T](func(argument []byte) (func(context.Context, T) ([]byte, error), error) {

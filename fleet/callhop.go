@@ -70,6 +70,9 @@ func (f *Fleet[T]) receiveCall(r *http.Request) (result []byte, failure *CallErr
 	if c.argument, err = io.ReadAll(http.MaxBytesReader(nil, r.Body, MaxCallBytes)); err != nil {
 		return nil, newCallError(c, NotExecuted, fmt.Errorf("read the argument: %w", err))
 	}
+	if extract := f.cfg.Propagator.Extract; extract != nil {
+		ctx = extract(ctx, r.Header)
+	}
 	if timeout, err := time.ParseDuration(query.Get("timeout")); err == nil {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, timeout)
@@ -173,6 +176,11 @@ func (f *Fleet[T]) forwardCall(ctx context.Context, to Hop, c invocation) ([]byt
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, fmt.Sprintf("http://%x.invalid%s?%s", process[:16], callPath, query.Encode()), bytes.NewReader(c.argument))
 	if err != nil {
 		return nil, NotExecuted, err
+	}
+	if inject := f.cfg.Propagator.Inject; inject != nil {
+		inject(ctx, req.Header)
+		req.Header.Del("Idempotency-Key") // the transport would repeat the call
+		req.Header.Del("X-Idempotency-Key")
 	}
 	response, err := f.callTransport().RoundTrip(req)
 	if err != nil && !connected.Load() {

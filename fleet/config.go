@@ -49,6 +49,8 @@ type Config[T any] struct {
 	// for the cluster. The server must accept connections from [Fleet.Listener].
 	// With nil, requests are forwarded in plain text unless Addr is an https URL.
 	TLS *auth.TLS
+	// Propagator continues traces through forwarded requests and typed calls.
+	Propagator Propagator
 	// Version is the program's version. While replicas differ in it, the fleet does not
 	// rebalance, because the rollout would move the tenants again.
 	Version string
@@ -99,6 +101,10 @@ type Config[T any] struct {
 	// durable.Store.Check does. It runs every 10 s, and ctx ends after 10 s. An error
 	// appears in the [Status], the metrics and the log, and has no other effect.
 	Check func(ctx context.Context) error
+	// Ping, if set, reports whether this replica reaches the store that all replicas share.
+	// It runs every 2 s, and ctx is cancelled after 5 s. If no call has succeeded for 5 s
+	// while those of another replica do, this replica hands its tenants on until one succeeds.
+	Ping func(ctx context.Context) error
 
 	// NextAlarm, if set, returns the time of a tenant's earliest pending work, or the
 	// zero time. Keep the schedule in the tenant's own data. NextAlarm runs when each

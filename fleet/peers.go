@@ -51,7 +51,7 @@ func (f *Fleet[T]) initPeers(ctx context.Context) {
 	})
 	p.proxy = httpproxy.Proxy{
 		Local: &p.local, Transport: cfg.Transport, Replica: cfg.Replica, Addr: cfg.Addr, Version: cfg.Version, Gateway: cfg.Open == nil,
-		Patience: cfg.Patience, TTL: cfg.TTL, Drained: drained,
+		Patience: cfg.Patience, TTL: cfg.TTL, Drained: drained, Inject: cfg.Propagator.Inject,
 	}
 	f.attrs.Set(advertAttr, string(p.advert))
 }

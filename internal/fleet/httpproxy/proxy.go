@@ -56,7 +56,8 @@ type Proxy struct {
 	Gateway   bool // the process serves no tenants, so its middleware differs from an owner's
 	Patience  time.Duration
 	TTL       time.Duration
-	Drained   context.Context // streams that pass through end when it is cancelled
+	Drained   context.Context                    // streams that pass through end when it is cancelled
+	Inject    func(context.Context, http.Header) // if not nil, adds headers to each forwarded request
 
 	stallTimers sync.Pool // of *stallTimer
 

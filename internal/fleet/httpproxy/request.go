@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"io"
+	"maps"
 	"net"
 	"net/http"
 	"net/url"
@@ -35,6 +36,11 @@ func (a *attempt) request(ctx context.Context) (*http.Request, error) {
 		e.addTLS(r.TLS)
 	}
 	a.copyHeader(out.Header, &e)
+	if inject := a.proxy.Inject; inject != nil {
+		added := make(http.Header)
+		inject(r.Context(), added)
+		maps.Copy(out.Header, added)
+	}
 	a.describeClient(out.Header, &e)
 	a.negotiateEncoding(out.Header, &e)
 	if err := a.attachBody(out, &e); err != nil {
