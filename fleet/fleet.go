@@ -138,6 +138,9 @@ func (f *Fleet[T]) startServing(ctx context.Context) error {
 		return err
 	}
 	f.work.Go(f.watchReach)
+	if f.cfg.Ping != nil {
+		f.work.Go(f.watchStore)
+	}
 	f.monitor.start()
 	f.work.Go(func() { f.planner.Run(f.leaving) })
 	if f.cfg.Tenants.demand != nil {

@@ -119,6 +119,7 @@ const (
 	Balance  = reason(placement.Balance)  // its replica has more than others
 
 	Unreachable = reason(placement.Unreachable) // its peers cannot reach its replica
+	NoStore     = reason(placement.NoStore)     // its replica fails Config.Ping, and another one does not
 )
 
 // An Unserved is a tenant that no replica serves.

@@ -246,7 +246,7 @@ func (r *Replica) during(ctx context.Context) (context.Context, func()) {
 }
 
 // Join makes the replica a member of its fleet. It sets the Name, Cluster, Replica,
-// Addr and TLS of cfg, and the Logger and Check unless cfg has them. A MaxRunning of 0
+// Addr and TLS of cfg, and the Logger, Check and Ping unless cfg has them. A MaxRunning of 0
 // becomes [fleet.AutoRunning]. Alarms start at [Replica.Serve], so they can use the
 // methods that are registered before it. The replica closes the fleet. After an error,
 // call [Replica.Close].
@@ -261,6 +261,12 @@ func Join[T any](ctx context.Context, r *Replica, cfg fleet.Config[T]) (*fleet.F
 	cfg.Grace = cmp.Or(o.Grace, cfg.Grace)
 	if cfg.Check == nil {
 		cfg.Check = r.store.Check
+	}
+	if cfg.Ping == nil {
+		cfg.Ping = func(ctx context.Context) error {
+			_, err := r.store.Identity(ctx)
+			return err
+		}
 	}
 	if cfg.Transport == nil && o.Network != nil {
 		cfg.Transport = transportOn(o.Network)

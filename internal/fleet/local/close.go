@@ -183,6 +183,9 @@ func (s *Tenants[T]) awaitRequests(r *record[T], p *tenancy[T], quiet <-chan str
 // graceOver reports whether a request has had its time to finish. That counts from the
 // request's start, or from the decision to close if that is later. The caller holds the lock.
 func (s *Tenants[T]) graceOver(c *closing, began time.Time) bool {
+	if s.lacksStore() {
+		return true // it cannot succeed
+	}
 	return min(s.sinceDecision(c), time.Since(began)) >= s.limits.grace
 }
 

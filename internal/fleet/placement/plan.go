@@ -51,6 +51,7 @@ const (
 	Leaving     Reason = "leaving"     // its replica leaves
 	Cordoned    Reason = "cordoned"    // its replica is cordoned
 	Unreachable Reason = "unreachable" // its peers cannot reach its replica
+	NoStore     Reason = "no-store"    // its replica cannot reach the store, and another one can
 	Balance     Reason = "balance"     // its replica has more than others
 	Affinity    Reason = "affinity"    // its requests arrive at another replica; its owner proposes this
 	Unowned     Reason = "unowned"     // no replica that ran lately had it: it is given away, not moved

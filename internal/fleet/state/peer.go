@@ -24,6 +24,7 @@ type Peer struct {
 	MaxOpen             int    // 0 unless it runs in on-demand mode
 	Full                bool   // it has MaxOpen tenants and can close none
 	Backlog             bool   // its tenants wait for their turn to open
+	store               string // the value of AttrStore
 	evictions, refusals uint64
 	Attrs               url.Values                  // the parameters of its member key
 	keys                map[string]tenure.EventKind // those that say it runs, and what was last heard of each; empty if it runs no more
@@ -47,7 +48,7 @@ const AttrProtocol = "v"
 const AttrPlaced = "placed"
 
 // Protocol is the version of the fleet protocol.
-const Protocol = "3"
+const Protocol = "4"
 
 // Legacy reports whether a member speaks version 1 of the protocol.
 func (p *Peer) Legacy() bool { return !p.Attrs.Has(AttrProtocol) }
@@ -128,6 +129,7 @@ func (t *Table) putMember(rest string, r tenure.Record, now time.Time) {
 			p.Attrs, _ = url.ParseQuery(query) // it was parsed before
 		}
 	}
+	p.store = p.Attrs.Get(AttrStore)
 	t.memberChanged(p, ran, now)
 }
 
@@ -195,13 +197,15 @@ func (t *Table) Running() []*Peer {
 // Takes reports whether a replica may be given tenants.
 func (t *Table) Takes(p *Peer) bool {
 	_, cordoned := t.cordons[p.Replica]
-	return p.Runs() && !p.Leaving && !cordoned && !t.WrongMode(p) && !t.unreachable[p.Owner]
+	return p.Runs() && !p.Leaving && !cordoned && !t.WrongMode(p) && !t.unreachable[p.Owner] && !t.lacksStore(p)
 }
 
 // Vacates says why a replica's tenants have to go elsewhere, "" if they may stay.
 func (t *Table) Vacates(p *Peer) placement.Reason {
 	_, cordoned := t.cordons[p.Replica]
 	switch {
+	case t.lacksStore(p): // first, because its requests get no time to finish
+		return placement.NoStore
 	case p.Leaving:
 		return placement.Leaving
 	case cordoned:

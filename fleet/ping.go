@@ -1,0 +1,102 @@
+package fleet
+
+import (
+	"cmp"
+	"context"
+	"sync"
+	"time"
+
+	"example.com/tenure/internal/fleet/placement"
+	"example.com/tenure/internal/fleet/state"
+	"example.com/tenure/internal/fleet/task"
+)
+
+const (
+	// pingEvery is the pause between two calls of Config.Ping.
+	pingEvery = 2 * time.Second
+	// lostAfter limits a call. A replica has lost its store once none has succeeded for that long.
+	lostAfter = 5 * time.Second
+	// confirmAfter is how long another replica's loss must last before a successful call
+	// shows that the store itself is not at fault.
+	confirmAfter = time.Second
+	// recoveryTime is how long the replicas may take to notice the end of a shared outage.
+	recoveryTime = 15 * time.Second
+	// reviewEvery is how often a replica evaluates its calls.
+	reviewEvery = 500 * time.Millisecond
+)
+
+// pings holds the results of Config.Ping.
+type pings struct {
+	mu         sync.Mutex
+	succeeded  time.Time // when the last successful call began
+	unanswered time.Time // when the first call after that began, or zero
+	err        error     // of the last call
+}
+
+// pingStore calls Config.Ping until the fleet is closed. Calls never overlap.
+func (f *Fleet[T]) pingStore(p *pings) {
+	for ; f.life.Err() == nil; task.Sleep(f.life, pingEvery) {
+		began := time.Now()
+		p.mu.Lock()
+		if p.unanswered.IsZero() {
+			p.unanswered = began
+			p.err = context.DeadlineExceeded
+		}
+		p.mu.Unlock()
+		ctx, cancel := context.WithTimeout(f.life, lostAfter)
+		err := task.Guard("Ping", func() error { return f.cfg.Ping(ctx) })
+		cancel()
+		p.mu.Lock()
+		p.err = err
+		if err == nil {
+			p.succeeded = began
+			p.unanswered = time.Time{}
+		}
+		p.mu.Unlock()
+	}
+}
+
+// watchStore announces that this replica has lost its store, or that it still reaches the
+// store which another replica has lost. The table moves tenants only if it sees both.
+func (f *Fleet[T]) watchStore() {
+	p := new(pings)
+	f.work.Go(func() { f.pingStore(p) })
+	var announced string
+	var lastTrouble time.Time // of this replica's calls
+	var lastCalm time.Time    // when no replica had lost the store
+	for ; f.life.Err() == nil; task.Sleep(f.life, reviewEvery) {
+		var anyLost, vacates bool
+		f.tenants.WithTable(func(t *state.Table) {
+			anyLost = t.AnyLostStore()
+			vacates = t.Vacates(t.Peer(f.me)) == placement.NoStore
+		})
+		f.tenants.SetStoreLost(vacates)
+		now := time.Now()
+		if !anyLost || lastCalm.IsZero() {
+			lastCalm = now
+		}
+		verdict := ""
+		p.mu.Lock()
+		cause := p.err
+		switch silence := now.Sub(cmp.Or(p.unanswered, now)); {
+		case silence >= lostAfter:
+			verdict = state.StoreLost
+			lastTrouble = now
+		case silence >= lostAfter/2: // another replica may have counted more of the same outage
+			lastTrouble = now
+		case p.succeeded.Sub(lastCalm) > confirmAfter && now.Sub(lastTrouble) > recoveryTime:
+			verdict = state.StoreReached
+		}
+		p.mu.Unlock()
+		if verdict == announced {
+			continue
+		}
+		if verdict == state.StoreLost {
+			f.cfg.Logger.Warn("this replica cannot reach the store; its tenants move if another replica can", "error", cause)
+		} else if announced == state.StoreLost {
+			f.cfg.Logger.Info("this replica reaches the store again")
+		}
+		announced = verdict
+		f.setAttr(state.AttrStore, verdict)
+	}
+}

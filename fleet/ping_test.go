@@ -1,0 +1,131 @@
+package fleet_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"example.com/tenure/fleet"
+	"example.com/tenure/holder"
+)
+
+// storeLinks are the replicas' connections to their store. Each call on a cut one hangs.
+type storeLinks struct {
+	cut     sync.Map // by replica
+	refuses bool     // instead of hanging
+}
+
+func (l *storeLinks) call(ctx context.Context, replica string) error {
+	for {
+		if _, cut := l.cut.Load(replica); !cut {
+			return nil
+		} else if l.refuses {
+			return errors.New("connection refused")
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(100 * time.Millisecond):
+		}
+	}
+}
+
+func (l *storeLinks) configure(w *world) {
+	w.hangs = true
+	w.change = func(c *fleet.Config[*book]) {
+		call := func(ctx context.Context) error { return l.call(ctx, c.Replica) }
+		open, closeBook := c.Open, c.Close
+		c.Ping = call
+		c.Sync = func(_ *book, ctx context.Context) error { return call(ctx) }
+		c.Close = func(b *book) error { return errors.Join(call(w.Context()), closeBook(b)) }
+		c.Open = func(ctx context.Context, tenant string, lease *holder.Lease) (*book, error) {
+			if err := call(ctx); err != nil {
+				return nil, err
+			}
+			return open(ctx, tenant, lease)
+		}
+		c.Tenants = fleet.OnDemand(fleet.Demand{Idle: time.Hour})
+	}
+}
+
+func requestAll(r *replica, prefix string, n int) {
+	for i := range n {
+		r.expect(fmt.Sprint(prefix, i), 200)
+	}
+}
+
+func TestReplicaWithoutStoreHandsItsTenantsOn(t *testing.T) {
+	for _, c := range []struct {
+		cut     []string
+		refuses bool
+		tenants int
+	}{
+		{[]string{"r1"}, false, 300}, // more than may close concurrently
+		{[]string{"r1"}, true, 30},
+		{[]string{"r1", "r2"}, false, 30},
+	} {
+		t.Run(fmt.Sprint(c), func(t *testing.T) {
+			links := &storeLinks{refuses: c.refuses}
+			inWorld(t, 3, 0, links.configure, func(w *world, all []*replica) {
+				defer links.cut.Clear()
+				requestAll(all[2], "open", c.tenants)
+				time.Sleep(100 * time.Millisecond) // a call of Ping has just succeeded
+				for _, name := range c.cut {
+					links.cut.Store(name, true)
+				}
+				for i := range 20 {
+					go all[2].post(fmt.Sprint("opening", i))
+					go all[2].post(fmt.Sprint("open", i))
+				}
+				time.Sleep(30 * time.Second)
+				began := time.Now()
+				requestAll(all[0], "open", c.tenants)
+				requestAll(all[0], "opening", 20)
+				requestAll(all[0], "asleep", 20)
+				if waited := time.Since(began); waited > time.Second || w.loads()["r1"] > 0 {
+					w.Errorf("the requests waited for %v, and the loads are %v", waited, w.loads())
+				}
+				links.cut.Clear()
+				time.Sleep(3 * time.Minute)
+				if loads := w.loads(); loads["r1"] < w.total()/4 {
+					w.Errorf("the loads afterwards are %v", loads)
+				}
+			})
+		})
+	}
+}
+
+func TestSharedOutageMovesNothing(t *testing.T) {
+	for _, refuses := range []bool{false, true} {
+		links := &storeLinks{refuses: refuses}
+		inWorld(t, 3, 0, links.configure, func(w *world, all []*replica) {
+			requestAll(all[0], "t", 30)
+			for _, outage := range []time.Duration{2500 * time.Millisecond, 3200 * time.Millisecond, 4 * time.Second, 40 * time.Second} {
+				for _, r := range all {
+					links.cut.Store(r.name, true)
+					time.Sleep(time.Second)
+				}
+				time.Sleep(outage)
+				for _, r := range all { // they notice the end at different times
+					links.cut.Delete(r.name)
+					time.Sleep(time.Second)
+				}
+				time.Sleep(16 * time.Second)
+			}
+			if w.count() != 30 {
+				w.Errorf("30 tenants were opened %d times", w.count())
+			}
+			for _, r := range all {
+				var metrics strings.Builder
+				w.must(r.WriteMetrics(&metrics))
+				if !strings.Contains(metrics.String(), `reason="no-store"} 0`) {
+					w.Errorf("tenants have left %s", r.name)
+				}
+			}
+		})
+	}
+}

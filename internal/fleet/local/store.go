@@ -1,0 +1,33 @@
+package local
+
+import (
+	"errors"
+
+	"example.com/tenure/internal/fleet/placement"
+)
+
+var errStoreLost = errors.New("this replica cannot reach the store")
+
+// SetStoreLost says whether this replica hands its tenants on because it cannot reach the
+// store. Calls of Open and Close then probably hang, so Open is cancelled, and no tenant waits
+// for another one's Close.
+func (s *Tenants[T]) SetStoreLost(lost bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.closing.unlimited = lost
+	if !lost {
+		return
+	}
+	s.closing.grant()
+	for _, r := range s.records {
+		if a := r.attempt; a != nil && a.cancelOpen != nil && r.tenancy == nil {
+			a.cancelOpen(errStoreLost)
+		}
+	}
+}
+
+// lacksStore reports whether the table has this replica hand its tenants on for that reason.
+// The caller holds the lock.
+func (s *Tenants[T]) lacksStore() bool {
+	return s.table.Vacates(s.table.Peer(s.Me)) == placement.NoStore
+}
