@@ -19,12 +19,21 @@ import (
 
 var errStopped = &tenure.UnavailableError{Reason: "the app is not running; start it with Main, Run or Test"}
 
-// An App describes a service. Declare its jobs and methods, and then call [App.Main],
+// An App describes a service. Set its fields, declare its jobs and methods, and then call [App.Main],
 // [App.Run] or [App.Test]. Its other methods can be called concurrently.
 type App struct {
-	// Demand says when tenants sleep. Set it before the app starts. If its Exists is nil,
+	// Demand says when tenants sleep. If its Exists is nil,
 	// the app rejects the names that the store does not have.
 	Demand fleet.Demand
+	// StrictMigrations keeps a tenant from opening if it has completed a different script than
+	// the list has at that position, and the app from starting if a script has a Down section.
+	// Without it, both are only reported, in the log and the status. New programs should set it.
+	StrictMigrations bool
+	// DSNParams are the driver's parameters for every connection, as a URL query. With
+	// "_time_format=sqlite", modernc stores a time.Time so that SQLite's date functions read it.
+	DSNParams string
+	// Propagator continues traces through forwarded requests and calls of methods.
+	Propagator fleet.Propagator
 
 	name, driver string
 	migrations   []string
@@ -41,7 +50,7 @@ type App struct {
 //
 // A migration is a SQL script that runs once per tenant, in a transaction, when the tenant
 // next opens. Only append to the list: a tenant does not open if one that it has completed
-// has moved. The app does not start unless all migrations succeed on an empty database.
+// has moved, and see [App.StrictMigrations] for one that was edited. The app does not start unless all migrations succeed on an empty database.
 func New(name, driver string, migrations ...string) *App {
 	return &App{name: name, driver: driver, migrations: slices.Clone(migrations), jobs: map[string]jobKind{}, methods: map[string]func(*replica){}}
 }
@@ -78,11 +87,18 @@ func (a *App) HandleCreate(tenant func(*http.Request) string) http.Handler {
 			w.Header().Set("Retry-After", "1")
 			http.Error(w, r.fleet.ErrorText(name, req.Pattern, fleet.Unknown, err), http.StatusServiceUnavailable)
 		case errors.Is(err, tenure.ErrInvalid), errors.Is(err, fleet.ErrNoTenant):
-			http.Error(w, "invalid tenant name", http.StatusBadRequest)
+			http.Error(w, "invalid tenant name: must be 1 to 256 bytes of UTF-8 without control characters", http.StatusBadRequest)
 		default:
 			http.Error(w, r.fleet.ErrorText(name, req.Pattern, fleet.Done, err), http.StatusInternalServerError)
 		}
 	})
+}
+
+// Forwarded reports whether another replica has forwarded the request. Middleware around
+// [App.Handle] runs on both replicas, and can use this to skip work that must happen once.
+func (a *App) Forwarded(req *http.Request) bool {
+	r := a.live.Load()
+	return r != nil && r.fleet.Forwarded(req)
 }
 
 func (a *App) handler(serve func(http.ResponseWriter, *http.Request, *replica)) http.Handler {
@@ -98,7 +114,7 @@ func (a *App) handler(serve func(http.ResponseWriter, *http.Request, *replica)) 
 // Create creates a tenant and runs its migrations, unless it exists. Nothing else creates
 // a tenant. It works on any replica. After an error, call it again.
 func (a *App) Create(ctx context.Context, tenant string) error {
-	r, err := a.forCall()
+	r, err := a.forCall(ctx)
 	if err != nil {
 		return err
 	}
@@ -109,7 +125,7 @@ func (a *App) Create(ctx context.Context, tenant string) error {
 // replica, but not in the tenant's own handlers, jobs and methods. After an error, call
 // it again.
 func (a *App) Delete(ctx context.Context, tenant string) error {
-	r, err := a.forCall()
+	r, err := a.forCall(ctx)
 	if err != nil {
 		return err
 	}
@@ -127,7 +143,7 @@ func (a *App) Tenants(ctx context.Context) iter.Seq2[string, error] {
 
 // Method declares a method of the tenants, and returns a function that calls it on the
 // replica that has the tenant, at most once. [fleet.Register] describes its errors. A call
-// inside a transaction is refused, because a rollback could not undo it.
+// inside a transaction is refused, because a rollback could not undo it: see [Tenant.Write].
 //
 // Method panics if the name is empty or taken, if the app has started, or if In or Out
 // contains an unexported field, which JSON would drop.
@@ -145,7 +161,7 @@ func Method[In, Out any](a *App, name string, serve func(context.Context, *Tenan
 		call.Store(&registered)
 	}
 	return func(ctx context.Context, tenant string, in In) (out Out, err error) {
-		if _, err := a.forCall(); err != nil {
+		if _, err := a.forCall(ctx); err != nil {
 			return out, err
 		}
 		return (*call.Load())(ctx, tenant, in)
@@ -153,9 +169,9 @@ func Method[In, Out any](a *App, name string, serve func(context.Context, *Tenan
 }
 
 // forCall returns the replica through which the caller may reach a tenant.
-func (a *App) forCall() (*replica, error) {
-	if inTransaction() {
-		return nil, errors.New("app: a call inside Read or Write is refused; make it afterwards, or schedule a job that makes it")
+func (a *App) forCall(ctx context.Context) (*replica, error) {
+	if err := awaitCallerWrite(ctx); err != nil {
+		return nil, err
 	}
 	if r := a.live.Load(); r != nil {
 		return r, nil

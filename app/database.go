@@ -5,7 +5,6 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
-	"net/url"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -23,11 +22,13 @@ const maxTurnWait = 10 * time.Second
 
 // A database is an open tenant.
 type database struct {
+	replica         *replica
 	name            string
 	lease           *holder.Lease
 	file            *sqlitedb.DB
 	readers, writer *sql.DB
 	jobs            schedule
+	warning         error // about its migrations
 
 	turn chan struct{} // held during a write transaction
 	// These count write transactions, including those that were rolled back.
@@ -45,22 +46,24 @@ func (r *replica) open(ctx context.Context, name string, lease *holder.Lease) (*
 	} else if err != nil {
 		return nil, err
 	}
-	dsn := (&url.URL{Scheme: "file", Path: file.Path()}).String()
+	s, path := r.schema, file.Path()
 	d := &database{
-		name: name, lease: lease, file: file, turn: make(chan struct{}, 1),
-		writer: connect(r.sqlite, dsn, "foreign_keys = ON"),
+		replica: r, name: name, lease: lease, file: file, turn: make(chan struct{}, 1),
+		writer: connect(s.sqlite, s.dsn(path), "foreign_keys = ON"),
 		// Unless the DSN says so, ncruces takes the write lock in Begin, and resets query_only.
-		readers: connect(r.sqlite, dsn+"?mode=ro&_pragma=query_only(1)", "query_only = ON"),
+		readers: connect(s.sqlite, s.dsn(path, "mode=ro", "_pragma=query_only(1)"), "query_only = ON"),
 	}
 	changed := make(chan struct{})
 	d.changed.Store(&changed)
-	if err = migrate(ctx, r.sqlite, dsn, r.app.migrations); err == nil {
+	d.warning, err = s.migrate(ctx, s.dsn(path))
+	if err == nil {
 		// This reads the schedule, and counts the migrations as a write that is not durable yet.
 		err = d.commit(ctx, context.Background(), func(*sql.Tx) error { return nil })
 	}
 	if err != nil {
 		return nil, errors.Join(err, d.close())
 	}
+	r.warnOnce(d.warning, "tenant", name)
 	if r.opened != nil {
 		r.opened(d)
 	}
@@ -74,7 +77,7 @@ func (d *database) close() error {
 // serve runs a handler or a method. If the store has confirmed the tenure during the
 // request, and all that the request has seen is durable, the fleet's Sync has nothing to add.
 func (d *database) serve(ctx context.Context, work func(*Tenant) error) error {
-	t := &Tenant{Name: d.name, db: d, request: ctx}
+	t := &Tenant{Name: d.name, db: d, request: ctx, over: ctx}
 	defer t.ended.Store(true) // after a panic
 	err := work(t)
 	t.ended.Store(true) // so that no leaked goroutine takes the skipped Sync for its own

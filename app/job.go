@@ -34,8 +34,7 @@ type jobKind struct {
 // run is repeated until it returns nil, with a backoff from 1 s to 1 hour. It can also run
 // again after a crash, so it must be idempotent. Its context is cancelled after timeout,
 // and when the tenant must move. If it is still running 30 s after the timeout, the tenant
-// is reopened, and that run can no longer write. A run that hangs inside a transaction keeps
-// this replica from opening the tenant.
+// is reopened, and that run can no longer write. Its open transaction is rolled back.
 //
 // NewJob panics like [Method], and if timeout is not positive.
 func NewJob[In any](a *App, name string, timeout time.Duration, run func(context.Context, *Tenant, In) error) *Job[In] {

@@ -2,7 +2,6 @@ package app
 
 import (
 	"context"
-	"database/sql/driver"
 	"errors"
 	"flag"
 	"fmt"
@@ -26,7 +25,7 @@ const newRetention = 7 * 24 * time.Hour
 // A replica is one run of an App.
 type replica struct {
 	app    *App
-	sqlite driver.Driver
+	schema *schema
 	store  *durable.Store
 	log    hclog.Logger
 	opened func(*database) // nil except in Test
@@ -35,6 +34,17 @@ type replica struct {
 	fleet *fleet.Fleet[*database]
 
 	abandoned sync.Map // its keys have the type *run
+	warned    sync.Map // its keys are the texts of warnings
+}
+
+// warnOnce logs each warning about migrations once, because many tenants may share it.
+func (r *replica) warnOnce(warning error, fields ...any) {
+	if warning == nil {
+		return
+	}
+	if _, logged := r.warned.LoadOrStore(warning.Error(), nil); !logged {
+		r.log.Warn("the schema may not match the migrations", append(fields, "error", warning)...)
+	}
 }
 
 // Main is the body of a program's main function. It parses the command line with the flags
@@ -60,7 +70,7 @@ func (a *App) Main(handler http.Handler, configure ...func(*service.Options)) {
 // [service.Replica.Serve]. nil options mean the defaults. A store without tenants and
 // without a retention gets a retention of 7 days.
 func (a *App) Run(ctx context.Context, options *service.Options, handler http.Handler) error {
-	sqlite, err := a.begin(ctx)
+	schema, err := a.begin(ctx)
 	if err != nil {
 		return err
 	}
@@ -70,7 +80,7 @@ func (a *App) Run(ctx context.Context, options *service.Options, handler http.Ha
 		return err
 	}
 	o := s.Options()
-	r := &replica{app: a, sqlite: sqlite, store: s.Store(), log: o.Logger}
+	r := &replica{app: a, schema: schema, store: s.Store(), log: o.Logger}
 	if err = r.retainIfNew(ctx, s.Cluster()); err == nil {
 		err = r.start(filepath.Join(o.Data, "sqlite-"+o.ID), func(c fleet.Config[*database]) (*fleet.Fleet[*database], error) {
 			return service.Join(ctx, s, c)
@@ -83,8 +93,8 @@ func (a *App) Run(ctx context.Context, options *service.Options, handler http.Ha
 }
 
 // begin reserves the app for one run, if its driver and its migrations work.
-func (a *App) begin(ctx context.Context) (driver.Driver, error) {
-	sqlite, err := rehearse(ctx, a.driver, a.migrations)
+func (a *App) begin(ctx context.Context) (*schema, error) {
+	s, err := newSchema(ctx, a)
 	if err == nil && a.inUse.Swap(true) {
 		err = errors.New("it is already running; use New for each replica or parallel test")
 	}
@@ -92,7 +102,7 @@ func (a *App) begin(ctx context.Context) (driver.Driver, error) {
 		return nil, fmt.Errorf("start the app %s: %w", a.name, err)
 	}
 	a.started.Store(true)
-	return sqlite, nil
+	return s, nil
 }
 
 func (a *App) end() {
@@ -121,6 +131,7 @@ func (r *replica) start(cacheDir string, join func(fleet.Config[*database]) (*fl
 	if r.files, err = sqlitedb.New(r.store, sqlitedb.Config{Dir: cacheDir}); err != nil {
 		return err
 	}
+	r.warnOnce(r.schema.warning)
 	demand := r.app.Demand
 	if demand.Exists == nil {
 		demand.Exists = r.store.Exists
@@ -129,7 +140,7 @@ func (r *replica) start(cacheDir string, join func(fleet.Config[*database]) (*fl
 		Tenants: fleet.OnDemand(demand), Version: fmt.Sprint("schema-", len(r.app.migrations)),
 		Open: r.open, Close: (*database).close, Warm: r.files.Warm, Erase: r.files.Erase,
 		Sync: (*database).sync, SyncBeforeCalls: true,
-		NextAlarm: nextAlarm, Alarm: r.dispatch,
+		NextAlarm: nextAlarm, Alarm: r.dispatch, Propagator: r.app.Propagator,
 	})
 	if err != nil {
 		return errors.Join(err, r.files.Close())

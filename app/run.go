@@ -12,11 +12,16 @@ import (
 // shorter than the fleet's Patience, after which the replica could not open the tenant again.
 const cancelGrace = 2 * time.Second
 
-// A run is one call of a job's function.
+// hungPause is how long a job does not run again while a function of its last transaction
+// hangs. Each run would block the tenant's writes for another 30 s.
+const hungPause = time.Minute
+
+// A run is one call of a job's or a transaction's function.
 type run struct {
 	tenant, job string
 	returned    chan struct{}
-	err         error // valid once it has returned
+	err         error     // valid once it has returned
+	rolledBack  time.Time // when its transaction was abandoned, if it was
 }
 
 // callJob calls a job's function. ctx is cancelled only when the tenure ends. A function that
@@ -26,10 +31,12 @@ func (r *replica) callJob(ctx context.Context, d *database, name string, arg []b
 	if !declared {
 		return errors.New("this version of the app does not declare the job")
 	}
-	if n := r.countAbandoned(d.name, name); n >= perName {
-		return fmt.Errorf("%d earlier runs have not returned; make the job honor its context, and restart the replica", n)
+	if err := r.checkAbandoned(d.name, name); err != nil {
+		return err
 	}
-	t := &Tenant{Name: d.name, db: d, request: ctx}
+	limited, cancel := context.WithTimeout(ctx, kind.timeout)
+	defer cancel()
+	t := &Tenant{Name: d.name, db: d, request: ctx, over: limited, job: name}
 	defer t.ended.Store(true)
 	c := &run{tenant: d.name, job: name, returned: make(chan struct{}), err: errors.New("the job has called runtime.Goexit")}
 	go func() {
@@ -40,9 +47,7 @@ func (r *replica) callJob(ctx context.Context, d *database, name string, arg []b
 				c.err = fmt.Errorf("panic: %v", p)
 			}
 		}()
-		ctx, cancel := context.WithTimeout(ctx, kind.timeout)
-		defer cancel()
-		c.err = kind.run(ctx, t, arg)
+		c.err = kind.run(limited, t, arg)
 	}()
 	select {
 	case <-c.returned:
@@ -55,15 +60,18 @@ func (r *replica) callJob(ctx context.Context, d *database, name string, arg []b
 			return c.err
 		case <-time.After(cancelGrace):
 		}
-		if t.ended.Store(true); t.running.Load() == 0 { // the database must not close during a transaction
+		t.ended.Store(true)
+		if t.running.Load() == 0 { // the database must not close during a transaction
 			r.abandoned.Store(c, nil)
 			return fmt.Errorf("the run was abandoned, because it ignores its context: %w", context.Cause(ctx))
 		}
 	}
 }
 
-// countAbandoned counts a tenant's abandoned runs of a job that are still running.
-func (r *replica) countAbandoned(tenant, job string) (n int) {
+// checkAbandoned refuses a run because of the tenant's abandoned runs of that job that are
+// still running.
+func (r *replica) checkAbandoned(tenant, job string) error {
+	n, paused := 0, false
 	for key := range r.abandoned.Range {
 		c := key.(*run)
 		select {
@@ -72,8 +80,15 @@ func (r *replica) countAbandoned(tenant, job string) (n int) {
 		default:
 			if c.tenant == tenant && c.job == job {
 				n++
+				paused = paused || time.Since(c.rolledBack) < hungPause
 			}
 		}
 	}
-	return n
+	switch {
+	case n >= perName:
+		return fmt.Errorf("%d earlier runs have not returned; make the job honor its context, and restart the replica", n)
+	case paused:
+		return errors.New("an earlier run hangs in a transaction, which was rolled back; make the job honor its context")
+	}
+	return nil
 }

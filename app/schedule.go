@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"fmt"
 	"math"
 	"sync"
 	"time"
@@ -24,19 +25,25 @@ const (
 type summary struct {
 	due     int64  // the lowest, or never
 	lastID  int64  // changes when a job is scheduled
-	failure string // describes the oldest failing job, if any
+	failure string // describes the oldest failing jobs, if any
 }
 
 const summaryQuery = `SELECT
 	(SELECT min(due) FROM _tenure_jobs),
 	(SELECT coalesce(max(id), 0) FROM _tenure_jobs),
-	coalesce((SELECT 'job ' || name || ' ' || quote(substr(key, 1, 64)) || ', attempt ' || attempts || ': ' || error
-		FROM _tenure_jobs WHERE error IS NOT NULL ORDER BY id LIMIT 1), '')`
+	coalesce((SELECT group_concat('job ' || name || ' ' || quote(substr(key, 1, 64)) || ', attempt ' || attempts || ': ' || error, '; ')
+		FROM (SELECT name, key, attempts, error FROM _tenure_jobs WHERE error IS NOT NULL ORDER BY id LIMIT 3)), ''),
+	(SELECT count(*) FROM (SELECT 1 FROM _tenure_jobs WHERE error IS NOT NULL LIMIT 1000 OFFSET 3))`
 
 func summarize(row *sql.Row) (s summary, err error) {
 	var due sql.NullInt64
-	err = row.Scan(&due, &s.lastID, &s.failure)
-	if s.due = due.Int64; !due.Valid {
+	var more int
+	err = row.Scan(&due, &s.lastID, &s.failure, &more)
+	if more > 0 {
+		s.failure += fmt.Sprintf("; and %d more in _tenure_jobs", more)
+	}
+	s.due = due.Int64
+	if !due.Valid {
 		s.due = never
 	}
 	return s, err
@@ -129,6 +136,7 @@ func nextAlarm(ctx context.Context, d *database) (time.Time, error) {
 		cause = errors.New(failure)
 	}
 	alarm.ReportJobs(ctx, cause)
+	alarm.ReportMigrations(ctx, d.warning)
 	if at == never {
 		return time.Time{}, nil
 	}

@@ -1,13 +1,20 @@
 package app
 
 import (
+	"cmp"
 	"context"
-	"crypto/sha256"
 	"database/sql"
 	"database/sql/driver"
 	"errors"
 	"fmt"
+	"net/url"
+	"os"
+	"path/filepath"
+	"regexp"
 	"slices"
+	"strings"
+
+	"example.com/tenure"
 )
 
 // jobFormat is the version of jobSchema and of its rules: see docs/design/jobs.md.
@@ -28,47 +35,134 @@ CREATE INDEX _tenure_jobs_due ON _tenure_jobs (due);
 CREATE INDEX _tenure_jobs_name ON _tenure_jobs (name, due);
 CREATE INDEX _tenure_jobs_failing ON _tenure_jobs (id) WHERE error IS NOT NULL;`
 
-const migrationSchema = `CREATE TABLE IF NOT EXISTS _tenure_migrations (number INTEGER PRIMARY KEY, sha256 TEXT NOT NULL) STRICT;`
+// downSection matches the marker of goose, sql-migrate or dbmate.
+var downSection = regexp.MustCompile(`(?im)^[ \t]*--[ \t]*(\+goose[ \t]+down|\+migrate[ \t]+down|migrate:down)\b`)
 
-// rehearse finds the driver and migrates an empty database, so that a broken version
+// A schema opens and migrates the databases of one run of an App.
+type schema struct {
+	sqlite     driver.Driver
+	params     string
+	migrations []string
+	strict     bool
+	warning    error // about the list itself
+}
+
+// newSchema finds the driver and migrates an empty database, so that a broken version
 // stops before it takes any tenant.
-func rehearse(ctx context.Context, driverName string, migrations []string) (driver.Driver, error) {
-	db, err := sql.Open(driverName, ":memory:")
+func newSchema(ctx context.Context, a *App) (*schema, error) {
+	if err := checkParams(a.DSNParams); err != nil {
+		return nil, err
+	}
+	db, err := sql.Open(a.driver, ":memory:")
 	if err != nil {
 		return nil, err
 	}
 	defer db.Close()
-	return db.Driver(), migrate(ctx, db.Driver(), ":memory:", migrations)
+	s := &schema{sqlite: db.Driver(), params: a.DSNParams, migrations: a.migrations, strict: a.StrictMigrations}
+	if i := slices.IndexFunc(s.migrations, downSection.MatchString); i >= 0 {
+		s.warning = fmt.Errorf("migration %d has a Down section, which runs too; remove it", i+1)
+	}
+	if s.strict && s.warning != nil {
+		return nil, s.warning
+	}
+	return s, s.rehearse(ctx)
+}
+
+// checkParams accepts only a driver's parameters. Those of SQLite itself, which have no
+// underscore, change how the file is locked.
+func checkParams(params string) error {
+	values, err := url.ParseQuery(params)
+	valid := err == nil && !strings.Contains(params, "#")
+	for name := range values {
+		valid = valid && strings.HasPrefix(name, "_") && name != "_txlock"
+	}
+	if !valid {
+		return &tenure.InvalidError{Field: "DSNParams", Value: fmt.Sprintf("%.64q", params), Bound: "a URL query whose names start with an underscore, without _txlock"}
+	}
+	return nil
+}
+
+// rehearse uses a file in WAL mode, like a tenant's, because some statements fail only there.
+func (s *schema) rehearse(ctx context.Context) error {
+	dir, err := os.MkdirTemp("", "tenure-rehearsal-")
+	if err != nil { // a container may have no writable temporary directory
+		_, err := s.migrate(ctx, ":memory:")
+		return err
+	}
+	defer os.RemoveAll(dir)
+	dsn := s.dsn(filepath.Join(dir, "empty.db"))
+	if err := s.queryOnce(ctx, dsn, `PRAGMA journal_mode = WAL`, new(string)); err != nil {
+		return err
+	}
+	if _, err := s.migrate(ctx, dsn); err != nil {
+		return err
+	}
+	var modes string
+	err = s.queryOnce(ctx, dsn, `SELECT journal_mode || ' and ' || locking_mode FROM pragma_journal_mode, pragma_locking_mode`, &modes)
+	if err == nil && modes != "wal and normal" {
+		err = fmt.Errorf("the journal mode and the locking mode are %s, but must stay wal and normal; remove the setting from DSNParams", modes)
+	}
+	return err
+}
+
+func (s *schema) queryOnce(ctx context.Context, dsn, query string, result *string) error {
+	db := connect(s.sqlite, dsn, "foreign_keys = OFF")
+	defer db.Close()
+	return db.QueryRowContext(ctx, query).Scan(result)
+}
+
+// dsn returns the name under which the driver opens a file.
+func (s *schema) dsn(path string, params ...string) string {
+	if s.params != "" {
+		params = append(params, s.params)
+	}
+	return (&url.URL{Scheme: "file", Path: path, RawQuery: strings.Join(params, "&")}).String()
 }
 
 // migrate adds the job table and runs the missing migrations. It accepts a database that
-// is ahead, because a rollout can move a tenant back to an older replica.
-func migrate(ctx context.Context, sqlite driver.Driver, dsn string, migrations []string) error {
-	db := connect(sqlite, dsn, "foreign_keys = OFF") // or rebuilding a table would cascade
-	defer db.Close()                                 // it rolls a failed script back
+// is ahead, because a rollout can move a tenant back to an older replica. The warning
+// says why the database may lack the schema that the list describes.
+func (s *schema) migrate(ctx context.Context, dsn string) (warning, err error) {
+	db := connect(s.sqlite, dsn, "foreign_keys = OFF") // or rebuilding a table would cascade
+	defer db.Close()                                   // it rolls a failed script back
 	conn, err := db.Conn(ctx)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer conn.Close()
 	if err := ensureJobTable(ctx, conn); err != nil {
-		return fmt.Errorf("job table: %w", err)
+		return nil, fmt.Errorf("job table: %w", err)
 	}
-	var applied int
-	if err := conn.QueryRowContext(ctx, `PRAGMA user_version`).Scan(&applied); err != nil {
-		return err
-	} else if applied < 0 {
-		return fmt.Errorf("PRAGMA user_version is %d, but must count the migrations", applied)
+	h, err := readHistory(ctx, conn)
+	if err != nil {
+		return nil, err
 	}
-	if err := checkOrder(ctx, conn, migrations); err != nil {
-		return err
+	difference, err := h.compare(s.migrations)
+	if err != nil {
+		return nil, err
 	}
-	for ; applied < len(migrations); applied++ {
-		if err := applyMigration(ctx, conn, migrations[applied], applied+1); err != nil {
-			return fmt.Errorf("migration %d: %w", applied+1, err)
+	if s.strict && difference != nil {
+		return nil, difference
+	}
+	if h.count() > h.userVersion { // a dump omits it, and 0.4.0 reads nothing else
+		if _, err := conn.ExecContext(ctx, fmt.Sprint("PRAGMA user_version = ", h.count())); err != nil {
+			return nil, err
 		}
 	}
-	return nil
+	for number := h.count() + 1; number <= len(s.migrations); number++ {
+		if err := applyMigration(ctx, conn, s.migrations[number-1], number); err != nil {
+			return nil, fmt.Errorf("migration %d: %w", number, explainTransaction(err))
+		}
+	}
+	return cmp.Or(difference, h.skipped(len(s.migrations)), s.warning), nil
+}
+
+// explainTransaction adds the fix to the error of a script that begins or ends a transaction.
+func explainTransaction(err error) error {
+	if text := err.Error(); strings.Contains(text, "transaction within a transaction") || strings.Contains(text, "no transaction is active") {
+		return fmt.Errorf("%w; remove BEGIN and COMMIT, because each migration runs in its own transaction", err)
+	}
+	return err
 }
 
 func ensureJobTable(ctx context.Context, conn *sql.Conn) error {
@@ -86,38 +180,6 @@ func ensureJobTable(ctx context.Context, conn *sql.Conn) error {
 	}
 	return err
 }
-
-// checkOrder refuses a list in which a completed migration has another number, as after a
-// merge of two branches. The count alone would skip one script and repeat another.
-func checkOrder(ctx context.Context, conn *sql.Conn, migrations []string) error {
-	if _, err := conn.ExecContext(ctx, migrationSchema); err != nil {
-		return err
-	}
-	rows, err := conn.QueryContext(ctx, `SELECT number, sha256 FROM _tenure_migrations`)
-	if err != nil {
-		return err
-	}
-	defer rows.Close()
-	listed := make([]string, len(migrations))
-	for i, script := range migrations {
-		listed[i] = digest(script)
-	}
-	for rows.Next() {
-		var number int
-		var completed string
-		if err := rows.Scan(&number, &completed); err != nil {
-			return err
-		}
-		inPlace := number >= 1 && number <= len(listed) && listed[number-1] == completed
-		repeats := number > len(listed) // a later release may run a script a second time
-		if i := slices.Index(listed, completed); i >= 0 && !inPlace && !repeats {
-			return fmt.Errorf("migration %d has already run as migration %d; restore the order of the list, and only append to it", i+1, number)
-		}
-	}
-	return rows.Err()
-}
-
-func digest(script string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(script))) }
 
 func applyMigration(ctx context.Context, conn *sql.Conn, script string, number int) error {
 	const violations = `SELECT count(*) FROM pragma_foreign_key_check`

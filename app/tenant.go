@@ -5,8 +5,6 @@ import (
 	"database/sql"
 	"errors"
 	"reflect"
-	"runtime"
-	"slices"
 	"sync/atomic"
 
 	"example.com/tenure/internal/fleet/local"
@@ -25,6 +23,8 @@ type Tenant struct {
 
 	db      *database
 	request context.Context // the fleet's, which user code cannot replace
+	over    context.Context // cancelled when the request ends or the job times out
+	job     string          // empty outside a job
 	running atomic.Int32    // transactions that have not returned
 	pending atomic.Int32    // transactions that may have seen something that is not durable
 	synced  atomic.Bool     // the store has confirmed the tenure during this request
@@ -34,7 +34,7 @@ type Tenant struct {
 // Read calls read with a snapshot of the database. It returns once all that the snapshot
 // shows is durable. Reads delay neither each other nor [Tenant.Write].
 func (t *Tenant) Read(ctx context.Context, read func(*sql.Tx) error) error {
-	return t.transact(ctx, func() error { return t.db.view(read) })
+	return t.transact(ctx, func() error { return t.db.view(t.supervised(read)) })
 }
 
 // Write calls change in a transaction, and returns once that is durable. An error or a
@@ -44,7 +44,13 @@ func (t *Tenant) Read(ctx context.Context, read func(*sql.Tx) error) error {
 // If the store fails or the lease is lost, the error matches tenure.ErrUnavailable or
 // tenure.ErrFenced. The transaction then may or may not survive, and the request fails.
 //
-// Inside a transaction, Read, Write and calls to tenants are refused.
+// Inside a transaction, Read, Write and calls to tenants are refused. A call that another
+// goroutine makes with the request's context waits for up to 10 s until Write has ended.
+//
+// The function of a Read or Write runs on its own goroutine. If it is still running 30 s after
+// the request has ended or the job has timed out, whatever ctx is, the transaction is rolled
+// back and the call returns without it. A tenant that has to close waits only 3 s after it has
+// cancelled its requests.
 func (t *Tenant) Write(ctx context.Context, change func(*sql.Tx) error) error {
 	committed := false
 	defer func() {
@@ -54,7 +60,12 @@ func (t *Tenant) Write(ctx context.Context, change func(*sql.Tx) error) error {
 		}
 	}()
 	return t.transact(ctx, func() error {
-		err := t.db.commit(ctx, t.request, change)
+		ended := make(chan struct{})
+		defer close(ended)
+		err := t.db.commit(ctx, t.request, func(tx *sql.Tx) error {
+			local.HoldCalls(t.request, ended)
+			return t.supervised(change)(tx)
+		})
 		committed = err == nil
 		return err
 	})
@@ -77,7 +88,7 @@ func (t *Tenant) transact(ctx context.Context, run func() error) error {
 	if t.ended.Load() { // callJob has not seen this transaction
 		return errEnded
 	}
-	result := markTransaction(run)
+	result := run()
 	if err := t.confirm(); err != nil {
 		return err
 	}
@@ -111,20 +122,4 @@ func State[S any](t *Tenant) *S {
 		s, _ = t.db.state.LoadOrStore(reflect.TypeFor[S](), new(S))
 	}
 	return s.(*S)
-}
-
-// markTransaction puts a frame on the stack for inTransaction. A mark in a context would
-// not do, because the caller chooses the context.
-//
-//go:noinline
-func markTransaction(run func() error) error { return run() }
-
-// inTransaction reports whether this goroutine is inside Read or Write.
-func inTransaction() bool {
-	var stack [128]uintptr
-	mark := reflect.ValueOf(markTransaction).Pointer()
-	return slices.ContainsFunc(stack[:runtime.Callers(2, stack[:])], func(pc uintptr) bool {
-		f := runtime.FuncForPC(pc - 1)
-		return f != nil && f.Entry() == mark
-	})
 }

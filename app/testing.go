@@ -2,7 +2,6 @@ package app
 
 import (
 	"context"
-	"database/sql/driver"
 	"errors"
 	"os"
 	"path/filepath"
@@ -36,14 +35,14 @@ func (a *App) Test(t testingT) (skip func(d time.Duration)) {
 	if time.Now().Year() > 2020 { // virtual time starts in 2000
 		t.Fatal("app: call Test inside synctest.Test, or skip would wait in real time")
 	}
-	sqlite, err := a.begin(context.Background())
+	schema, err := a.begin(context.Background())
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(a.end)
 	dir, clock := t.TempDir(), tenure.MonotonicClock()
 	b := &testBed{
-		t: t, app: a, sqlite: sqlite, clock: clock, cluster: holdertest.NewStore(clock),
+		t: t, app: a, schema: schema, clock: clock, cluster: holdertest.NewStore(clock),
 		store: durable.New(durable.Dir(dir)), cache: filepath.Join(t.TempDir(), "cache"),
 	}
 	t.Cleanup(b.stop)
@@ -55,7 +54,7 @@ func (a *App) Test(t testingT) (skip func(d time.Duration)) {
 type testBed struct {
 	t       testingT
 	app     *App
-	sqlite  driver.Driver
+	schema  *schema
 	clock   tenure.Clock
 	cluster fleet.Cluster
 	store   *durable.Store
@@ -66,7 +65,7 @@ type testBed struct {
 
 func (b *testBed) start() {
 	log := hclog.New(&hclog.LoggerOptions{Name: b.app.name, Level: hclog.Warn})
-	r := &replica{app: b.app, sqlite: b.sqlite, store: b.store, log: log, opened: func(d *database) { b.schedules.Store(d.name, &d.jobs) }}
+	r := &replica{app: b.app, schema: b.schema, store: b.store, log: log, opened: func(d *database) { b.schedules.Store(d.name, &d.jobs) }}
 	ready := make(chan struct{})
 	defer close(ready)
 	b.check(r.start(b.cache, func(c fleet.Config[*database]) (*fleet.Fleet[*database], error) {

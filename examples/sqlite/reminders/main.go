@@ -21,4 +21,7 @@ func routes() http.Handler {
 	return mux
 }
 
-func main() { reminders.Main(routes()) }
+func main() {
+	reminders.StrictMigrations = true
+	reminders.Main(routes())
+}

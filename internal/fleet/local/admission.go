@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -30,6 +31,8 @@ type request struct {
 	began        time.Time
 	sent         time.Time // when a stream sent its last piece; zero for other requests
 	older, newer *request
+
+	callsHeld atomic.Pointer[<-chan struct{}] // see HoldCalls
 }
 
 // A hold keeps new requests out until the running ones have finished.

@@ -38,3 +38,38 @@ func GateOfSync(ctx context.Context) Gate {
 	}
 	return nil
 }
+
+// Closing returns a channel that is closed when the tenant of the request that ctx belongs to
+// cancels its requests in order to close. It is nil outside a request.
+func Closing(ctx context.Context) <-chan struct{} {
+	if r := requestOf(ctx); r != nil {
+		return r.ctx.tenancy.Done()
+	}
+	return nil
+}
+
+// HoldCalls makes [CallsHeld] return until for the request that ctx belongs to.
+func HoldCalls(ctx context.Context, until <-chan struct{}) {
+	if r := requestOf(ctx); r != nil {
+		r.callsHeld.Store(&until)
+	}
+}
+
+// CallsHeld returns the channel for which a call with ctx has to wait, or nil.
+func CallsHeld(ctx context.Context) <-chan struct{} {
+	if r := requestOf(ctx); r != nil {
+		if until := r.callsHeld.Load(); until != nil && !isClosed(*until) {
+			return *until
+		}
+	}
+	return nil
+}
+
+func requestOf(ctx context.Context) *request {
+	if gate, ok := GateOf(ctx).(interface{ self() *request }); ok {
+		return gate.self()
+	}
+	return nil
+}
+
+func (r *request) self() *request { return r }
