@@ -12,6 +12,8 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
+
 	"example.com/tenure/internal/settings"
 )
 
@@ -24,7 +26,10 @@ func (r *Replica) serveAdmin(l net.Listener) {
 	mux.HandleFunc("GET /readyz", r.serveReadiness)
 	mux.HandleFunc("GET /metrics", r.serveMetrics)
 	mux.HandleFunc("GET /debug/pprof/{name...}", serveProfile)
-	r.admin = &http.Server{Handler: mux, ReadHeaderTimeout: headerTimeout, IdleTimeout: 5 * time.Minute}
+	r.admin = &http.Server{
+		Handler: mux, ReadHeaderTimeout: headerTimeout, IdleTimeout: 5 * time.Minute,
+		ErrorLog: r.log.StandardLogger(&hclog.StandardLoggerOptions{ForceLevel: hclog.Warn}),
+	}
 	r.idle.track(r.admin, func(net.Addr) bool { return false })
 	r.background.Go(func() { r.fail(fmt.Errorf("serve --admin: %w", r.admin.Serve(l))) })
 }

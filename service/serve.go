@@ -17,6 +17,7 @@ import (
 	"example.com/tenure"
 	"example.com/tenure/holder"
 	"example.com/tenure/internal/fleet/keys"
+	"example.com/tenure/internal/logqueue"
 )
 
 const (
@@ -61,7 +62,7 @@ func (r *Replica) Serve(ctx context.Context, handler http.Handler) error {
 
 	running, cancel := r.during(ctx)
 	defer cancel()
-	sweeps := sweeper{r.store, r.name + "/sweep", holder.Config{Store: r.cluster, Replica: r.options.ID, TTL: r.options.TTL, Logger: r.partLog}}
+	sweeps := sweeper{r.store, r.name + "/sweep", holder.Config{Store: r.cluster, Replica: r.options.ID, TTL: r.options.TTL, Logger: logqueue.New(r.partLog)}}
 	r.background.Go(func() { sweeps.run(running) })
 	<-running.Done()
 	cause := context.Cause(r.alive)
