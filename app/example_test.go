@@ -3,7 +3,9 @@ package app_test
 import (
 	"context"
 	"database/sql"
+	"embed"
 	"errors"
+	"io/fs"
 	"log"
 	"time"
 
@@ -45,6 +47,7 @@ func ExampleApp_Tenants() {
 		`CREATE TABLE note (text TEXT NOT NULL)`,
 		`ALTER TABLE note ADD COLUMN pinned INTEGER NOT NULL DEFAULT FALSE`,
 	)
+	notes.StrictMigrations = true
 	wake := app.Method(notes, "wake", func(context.Context, *app.Tenant, int) (int, error) { return 0, nil })
 	migrateAll := func(ctx context.Context) (failures error) {
 		for tenant, err := range notes.Tenants(ctx) {
@@ -56,4 +59,41 @@ func ExampleApp_Tenants() {
 		return failures
 	}
 	log.Print(migrateAll(context.Background())) // for example in an administrator's route
+}
+
+//go:embed testdata/migrations/*.sql
+var files embed.FS
+
+// scripts returns the contents of the files, in the order of their names.
+func scripts(files fs.FS) (all []string, err error) {
+	err = fs.WalkDir(files, ".", func(name string, entry fs.DirEntry, err error) error {
+		if err != nil || entry.IsDir() {
+			return err
+		}
+		script, err := fs.ReadFile(files, name)
+		all = append(all, string(script))
+		return err
+	})
+	return all, err
+}
+
+func ExampleNew_files() {
+	migrations, err := scripts(files)
+	if err != nil {
+		log.Fatal(err)
+	}
+	notes := app.New("notes", "sqlite", migrations...)
+	notes.StrictMigrations = true
+}
+
+// A failing job waits for up to an hour. This method makes a tenant's failing jobs due now.
+func ExampleMethod_retry() {
+	notes := app.New("notes", "sqlite")
+	retry := app.Method(notes, "retry", func(ctx context.Context, t *app.Tenant, _ int) (int, error) {
+		return 0, t.Write(ctx, func(tx *sql.Tx) error {
+			_, err := tx.Exec(`UPDATE _tenure_jobs SET due = 1 WHERE error IS NOT NULL`)
+			return err
+		})
+	})
+	log.Print(retry(context.Background(), "ann", 0))
 }

@@ -7,7 +7,8 @@ import (
 )
 
 // Step returns a tenant's next state, and the effects to run in their order. It changes the
-// phase at most once, and panics if the result of an effect does not fit the phase.
+// phase at most once, and panics if that change is not an allowed one. The caller must report
+// only the results of pending effects: Step does not check that.
 func Step(t Tenant, v View, e Event) (Tenant, []Effect) {
 	s := step{Tenant: t, view: v}
 	s.handle(e)

@@ -1,7 +1,7 @@
 // Package local runs the lifecycle of the tenants on one replica: it acquires, opens,
 // closes and releases them, and admits their requests.
 //
-// Package lifecycle makes the decisions. This package turns results into its events, and
+// Package lifecycle decides the phases. This package turns results into its events, and
 // runs its effects: step.go connects the two. One lock guards the tenants' records and the
 // fleet's table, so that a request's entry and a tenant's close are decided in one order.
 // The lock is private: the exported methods take it themselves.

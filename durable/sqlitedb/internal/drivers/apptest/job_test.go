@@ -282,3 +282,19 @@ func TestScheduleRefusesBadInput(t *testing.T) {
 		r.want("jobs", r.stored(`SELECT group_concat(hex(key) || ' ' || due) FROM _tenure_jobs`), "2700 253402300799999")
 	})
 }
+
+func TestGuideRetriesAndRenamesAJob(t *testing.T) {
+	test(t, func(r *rig) {
+		var runs atomic.Int64
+		app.NewJob(r.App, "new", time.Minute, func(context.Context, *app.Tenant, int) error { runs.Add(1); return nil })
+		r.start()
+		r.ok(r.write(exec(`INSERT INTO _tenure_jobs (name, key, due, attempts) VALUES ('old', '', 1, 30)`)))
+		time.Sleep(time.Second)
+		r.ok(r.write(exec(`UPDATE OR REPLACE _tenure_jobs SET name = 'new' WHERE name = 'old'`)))
+		time.Sleep(2 * time.Second)
+		r.want("runs during the backoff", runs.Load(), 0)
+		r.ok(r.write(exec(`UPDATE _tenure_jobs SET due = 1 WHERE error IS NOT NULL`)))
+		time.Sleep(2 * time.Second)
+		r.want("runs and jobs", fmt.Sprint(runs.Load(), " ", r.stored(countJobs)), "1 0")
+	})
+}
