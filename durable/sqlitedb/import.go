@@ -43,6 +43,10 @@ func (s *Store) load(m *image, path string) error {
 		return err
 	}
 	defer s.closeImport(from)
+	const intact = "an intact, unencrypted SQLite database"
+	if !hasMagic(from) { // before a large file is copied
+		return invalid("it has no SQLite header", intact)
+	}
 	m.makeRoom(info.Size())
 	if err := m.reset(); err != nil {
 		return err
@@ -63,12 +67,18 @@ func (s *Store) load(m *image, path string) error {
 	}
 	pageSize, pageCount, err := checkFile(m.file, info.Size())
 	if err != nil {
-		return invalid(err.Error(), "an intact, unencrypted SQLite database")
+		return invalid(err.Error(), intact)
 	}
 	if _, err := m.file.WriteAt([]byte{2, 2}, journalModeOffset); err != nil {
 		return err
 	}
 	return cmp.Or(m.scan(pageSize, pageCount), m.file.Truncate(m.size()))
+}
+
+func hasMagic(file *os.File) bool {
+	var magic [len(fileMagic)]byte
+	_, err := file.ReadAt(magic[:], 0)
+	return err == nil && string(magic[:]) == fileMagic
 }
 
 // openImport returns the file that closeImport has kept, or else opens it.

@@ -120,3 +120,13 @@ func TestImportRefusesALockedFile(t *testing.T) {
 		})
 	}
 }
+
+func TestImportChecksTheHeaderBeforeItCopies(t *testing.T) {
+	scratch, err := os.Create(filepath.Join(t.TempDir(), "scratch"))
+	must(t, err)
+	defer scratch.Close()
+	err = checkImport(t.Context(), "import.go", scratch)
+	if info, _ := scratch.Stat(); !errors.Is(err, tenure.ErrInvalid) || info.Size() > 0 {
+		t.Errorf("got %v, after copying %d bytes", err, info.Size())
+	}
+}
