@@ -21,7 +21,7 @@ import (
 
 var dataVerb = verb{
 	name:    "data",
-	summary: "list, export, verify, copy or restore the tenant data in a store",
+	summary: "list, export, verify, copy, restore or edit the tenant data in a store",
 	help: `
 A STORE is a directory, postgres://USER@HOST/DATABASE or s3://BUCKET/PREFIX.
 URLs need a released binary. The first seven actions do not contact the cluster.
@@ -36,13 +36,22 @@ URLs need a released binary. The first seven actions do not contact the cluster.
   retention [PERIOD|off]    show or set how long earlier states are kept, such as 30d
   restore KEY --at TIME     return one tenant to an earlier state
   restore --all --at TIME   the same for every tenant that has changed; repeatable
+  restore --run ID          continue a restore of many tenants; --undo undoes any run
   restore KEY --from STORE  replace one tenant while the fleet runs
   import KEY FILE           replace one tenant's database with a SQLite file
+  edit KEY -- COMMAND       change one tenant's database with a command such as sqlite3
+  edit --all -- COMMAND     the same for every tenant; repeatable after a failure
   adopt                     make the store the fleet's; no replica may be in the fleet
   wake                      wake each tenant once, so that the fleet finds its alarms
 
-With a retention, restore and import print how to undo them. A restore of many
-tenants prints one line per tenant, TENANT BOOKMARK, which --tenants accepts.
+With a retention, restore, import and edit print how to undo them. A restore or an
+edit of many tenants is a run, which the store records. It prints one line per
+tenant, TENANT BOOKMARK, which 'restore --tenants' accepts.
+
+The COMMAND of edit gets a copy of the database in place of the argument {}, and in
+$TENURE_DATABASE. Without {}, the file is the first argument of sqlite3, and the
+last of other commands. The tenant is unavailable until the command exits. If it
+fails, nothing changes.
 
 The exit code is 1 if a key is damaged or fails, after all others were handled.
 
@@ -50,6 +59,7 @@ The exit code is 1 if a key is damaged or fails, after all others were handled.
   tenure data copy /var/lib/notes/store /backup/notes
   tenure data restore ann --from /backup/notes --store /var/lib/notes/store
   tenure data restore --all --at "2025-01-31 03:12" --dry-run
+  tenure data edit ann -- sqlite3 {} "DELETE FROM _tenure_jobs WHERE id = 7"
 `,
 	prepare: prepareData,
 }
@@ -71,7 +81,8 @@ type dataCall struct {
 	at                                            durable.Point
 	relative                                      bool // --at is a duration before now
 	changedBefore                                 time.Time
-	tenants                                       *string
+	tenants, runID                                *string
+	command                                       []string // of edit
 	all, history, dryRun, orEarliest, again, undo *bool
 	repeated                                      string // the given flags that a suggested command needs too
 
@@ -101,9 +112,14 @@ var dataActions = []dataAction{
 	{"retention", "", []string{"[PERIOD]"}, []string{"store", "fleet"}, (*dataCall).retention},
 	{"restore", "all", nil, restoreManyFlags, (*dataCall).restoreMany},
 	{"restore", "tenants", nil, restoreManyFlags, (*dataCall).restoreMany},
+	{"restore", "run", nil, []string{"store", "fleet", "dry-run", "or-earliest", "again", "undo"}, (*dataCall).restoreMany},
 	{"restore", "at", []string{"KEY"}, []string{"store", "fleet", "dry-run", "or-earliest"}, (*dataCall).restoreAt},
 	{"restore", "", []string{"KEY"}, []string{"store", "from", "up-to", "fleet"}, (*dataCall).restore},
 	{"import", "", []string{"KEY", "FILE"}, []string{"store", "fleet"}, (*dataCall).importFile},
+	{"edit", "all", nil, []string{"store", "fleet", "again"}, (*dataCall).editMany},
+	{"edit", "tenants", nil, []string{"store", "fleet", "again"}, (*dataCall).editMany},
+	{"edit", "run", nil, []string{"store", "fleet"}, (*dataCall).editMany},
+	{"edit", "", []string{"KEY"}, []string{"store", "fleet"}, (*dataCall).editOne},
 	{"adopt", "", nil, []string{"store", "fleet", "empty"}, (*dataCall).adopt},
 	{"wake", "", nil, []string{"store", "fleet"}, (*dataCall).wake},
 }
@@ -114,12 +130,13 @@ func prepareData(c *call) action {
 	c.operand("ACTION", func(name string) error {
 		i := slices.IndexFunc(dataActions, func(a dataAction) bool { return a.name == name && (a.form == "" || d.asks(a.form)) })
 		if i < 0 {
-			return errors.New("must be list, show, export, verify, copy, sweep, retention, restore, import, adopt or wake") // the value may be a URL
+			return errors.New("must be list, show, export, verify, copy, sweep, retention, restore, import, edit, adopt or wake") // the value may be a URL
 		}
 		chosen = dataActions[i]
 		return nil
 	})
 	operands := []*operand{c.option("KEY|FROM", nil), c.option("PATH|TO", nil)}
+	c.split = d.splitCommand
 	d.store = c.text(flagRow{name: "store", value: "STORE", usage: "the store (default $" + storeVariable + ")"}, nil)
 	d.from = c.text(flagRow{name: "from", value: "STORE", usage: "restore: the store to read; it can equal --store"}, nil)
 	c.add(flagRow{name: "up-to", value: "N", usage: "restore: omit the records after this one"}, func(text string) (err error) {
@@ -146,12 +163,13 @@ func prepareData(c *call) action {
 		return err
 	})
 	d.history = c.toggle("history", "show: list the key's recoverable states, newest first")
-	d.all = c.toggle("all", "export, restore: every tenant")
-	d.tenants = c.path(flagRow{name: "tenants", value: "FILE", usage: "restore: one TENANT or TENANT BOOKMARK per line; - is standard input"})
-	d.dryRun = c.toggle("dry-run", "restore --at: print what would be restored, and change nothing")
+	d.all = c.toggle("all", "export, restore, edit: every tenant")
+	d.tenants = c.path(flagRow{name: "tenants", value: "FILE", usage: "restore, edit: one TENANT or TENANT BOOKMARK per line; - is standard input"})
+	d.runID = c.text(flagRow{name: "run", value: "ID", usage: "restore, edit: the run to continue or undo, as its command has printed it"}, nil)
+	d.dryRun = c.toggle("dry-run", "restore: print what would be restored and which jobs would run, and change nothing")
 	d.orEarliest = c.toggle("or-earliest", "restore --at: use a tenant's earliest state if its history begins later")
-	d.again = c.toggle("again", "restore --all, --tenants: also discard the changes since an earlier run")
-	d.undo = c.toggle("undo", "restore --all, --tenants: undo the restore that had the same flags")
+	d.again = c.toggle("again", "restore, edit: start a new run, which also changes the tenants that an earlier one has")
+	d.undo = c.toggle("undo", "restore: undo the run of --run, or the restore that had the same flags")
 	d.where = c.place()
 	d.remember("store", "fleet", "addr", "tls-ca", "tls-cert", "tls-key", "tls-node-name")
 	c.afterwards(func() error { return d.check(chosen, operands) })
@@ -165,6 +183,20 @@ func prepareData(c *call) action {
 		}()
 		return chosen.run(d, ctx)
 	}
+}
+
+// splitCommand takes the command of edit from what follows "--". A KEY that starts with a dash
+// stands between two of those.
+func (d *dataCall) splitCommand(operands, rest []string) []string {
+	if len(operands) == 0 || operands[0] != "edit" {
+		return append(operands, rest...)
+	}
+	d.command = rest
+	if len(operands) == 1 && len(rest) > 1 && rest[1] == "--" {
+		d.command = rest[2:]
+		return append(operands, rest[0])
+	}
+	return operands
 }
 
 // asks reports whether a flag was given, and not as --NAME=false.
@@ -199,7 +231,7 @@ func (d *dataCall) check(a dataAction, operands []*operand) error {
 			return d.usage("%s is missing", a.operands[i])
 		}
 	}
-	for _, name := range append([]string{"from", "up-to", "empty", "history", "all", "tenants"}, restoreManyFlags...) {
+	for _, name := range append([]string{"from", "up-to", "empty", "history", "all", "tenants", "run"}, restoreManyFlags...) {
 		if d.asks(name) && name != a.form && !slices.Contains(a.flags, name) {
 			return d.usage("--%s does not apply to %s", name, a.name)
 		}

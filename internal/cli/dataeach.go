@@ -48,6 +48,11 @@ type tenantResult struct {
 	Undo    string        `json:"undo,omitempty"`
 	Path    string        `json:"path,omitempty"`
 	Error   string        `json:"error,omitempty"`
+
+	Run      string         `json:"run,omitempty"`
+	DueJobs  map[string]int `json:"due_jobs,omitempty"` // in a dry run, by name
+	Output   string         `json:"output,omitempty"`   // of an edit's command
+	Warnings []string       `json:"warnings,omitempty"`
 }
 
 // Outcomes that several actions have.
@@ -60,12 +65,19 @@ const (
 func isGeneral(err error) bool {
 	return err != nil && !slices.ContainsFunc([]error{
 		durable.ErrDamaged, durable.ErrNotFound, durable.ErrForgotten, durable.ErrNoHistory, durable.ErrAmbiguous, durable.ErrUndecided,
-		errCreatedLater, errBeginsLater, errForeignFile,
+		errCreatedLater, errBeginsLater, errForeignFile, errNoSuchTenant, errDeleted, errChangeUnknown,
 	}, func(specific error) bool { return errors.Is(err, specific) })
 }
 
 // outcomes counts tenants by their outcome.
 type outcomes map[string]int
+
+func (n outcomes) total() (sum int) {
+	for _, count := range n {
+		sum += count
+	}
+	return sum
+}
 
 // A tenantJob works on one tenant, and fills in its result. It can call idle when it will
 // only wait from then on, so that the next tenant starts.
@@ -94,6 +106,7 @@ func (d *dataCall) eachTenant(ctx context.Context, label string, names []string,
 		}
 		counts[r.Outcome]++
 		p.done.Add(1)
+		d.printOutput(r)
 		switch {
 		case r.Outcome == "": // the job only reads
 		case d.out.json():

@@ -59,7 +59,9 @@ func (d *dataCall) export(ctx context.Context) error {
 	} else if result.At, err = store.PointAt(ctx, result.Key, d.at); err == nil {
 		state, err = " at "+describePoint(result.At), sqlitedb.ExportAt(ctx, store, result.Key, result.Path, result.At)
 	}
-	if errors.Is(err, sqlitedb.ErrNotDatabase) {
+	if err == nil {
+		markOrigin(result.Path)
+	} else if errors.Is(err, sqlitedb.ErrNotDatabase) {
 		result.Format, err = "records", exportRecords(ctx, store, result.Key, result.Path, result.At, p)
 	}
 	if stop(); err != nil {

@@ -18,6 +18,9 @@ import (
 // storeTimeout is added to --timeout for a step that also calls the store.
 const storeTimeout = time.Minute
 
+// repairTTL is the least TTL of a command's leases.
+const repairTTL = 3 * time.Second
+
 func (d *dataCall) adopt(ctx context.Context) error {
 	store, l, err := d.open(ctx, *d.store)
 	if err != nil {
@@ -99,6 +102,28 @@ func (d *dataCall) restore(ctx context.Context) error {
 // replace takes a tenant over for write, which returns a description of what it did. It then
 // prints that, and how to undo it.
 func (d *dataCall) replace(ctx context.Context, store *durable.Store, id durable.Identity, key string, write func(*holder.Lease) (durable.KeyInfo, string, error)) error {
+	return d.changeTenant(ctx, store, id, key, func(f storeFleet, lease *holder.Lease) (info durable.KeyInfo, did string, err error) {
+		_, stop := d.startProgress("restoring")
+		defer stop()
+		if exists, err := store.Exists(ctx, key); exists || err != nil {
+			if err := f.wakeLater(ctx, key, lease); err != nil {
+				return info, "", err
+			}
+			return write(lease)
+		}
+		// If write failed, an earlier wake would create the tenant, or fail until it exists.
+		if info, did, err = write(lease); err != nil {
+			return info, did, err
+		}
+		if err := f.wakeLater(ctx, key, lease); err != nil {
+			return info, did, fmt.Errorf("%s is restored, but its alarm waits for its next request: %w", nameCell(key), err)
+		}
+		return info, did, nil
+	})
+}
+
+// changeTenant is replace for a write that calls wakeLater itself.
+func (d *dataCall) changeTenant(ctx context.Context, store *durable.Store, id durable.Identity, key string, write func(storeFleet, *holder.Lease) (durable.KeyInfo, string, error)) error {
 	f, err := d.reachFleet(ctx, store, id)
 	if err != nil {
 		return err
@@ -108,14 +133,15 @@ func (d *dataCall) replace(ctx context.Context, store *durable.Store, id durable
 		info durable.KeyInfo
 		did  string
 	)
-	_, stop := d.startProgress("restoring")
-	defer stop()
 	err = f.takeover(key).run(ctx, func(lease *holder.Lease) (err error) {
-		info, did, err = write(lease)
+		info, did, err = write(f, lease)
 		return err
 	})
-	if stop(); err != nil {
+	if err != nil {
 		return err
+	}
+	if f.stopped {
+		d.out.note(stoppedNote)
 	}
 	switch {
 	case info.Undo != "":
@@ -128,7 +154,7 @@ func (d *dataCall) replace(ctx context.Context, store *durable.Store, id durable
 	waking, cancel := context.WithTimeout(ctx, f.timeout)
 	defer cancel()
 	if err := f.wakeRestored(waking, key); err != nil {
-		return fmt.Errorf("%s is restored, but its alarm waits for its next request: %w", nameCell(key), err)
+		return fmt.Errorf("%s is restored, but its alarm can be late by %v: %w", nameCell(key), wakeDelay, err)
 	}
 	return d.did(struct {
 		durable.KeyInfo
@@ -142,6 +168,10 @@ type storeFleet struct {
 	name    keys.Fleet
 	timeout time.Duration
 	option  holder.Option // for the lease of a tenant
+
+	// Both are false unless tenants are on demand.
+	stopped bool // no replica runs
+	alarms  bool // a replica has alarms, or may have them when it starts
 }
 
 // reachFleet connects to the store's fleet. The caller closes the connection.
@@ -154,16 +184,32 @@ func (d *dataCall) reachFleet(ctx context.Context, store *durable.Store, id dura
 	if f.conn, onDemand, err = d.reach(ctx, f.name.DemandMark()); err != nil {
 		return f, err
 	}
-	if onDemand {
+	err = d.checkFleet(ctx, f.conn, store, id, f.name)
+	if err == nil && onDemand {
 		f.option |= holder.Unrecorded
+		err = f.findAlarms(ctx)
 	}
-	if err = d.checkFleet(ctx, f.conn, store, id, f.name); err != nil {
+	if err != nil {
 		_ = f.conn.Close()
 	}
 	return f, err
 }
 
 func (f storeFleet) takeover(tenant string) takeover { return takeover{f, f.name.Tenant(tenant)} }
+
+// closeHolder releases the holder's leases, also after an interrupt.
+func (f storeFleet) closeHolder(ctx context.Context, h *holder.Holder) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), f.timeout)
+	defer cancel()
+	_ = h.Close(ctx) // otherwise the leases expire
+}
+
+// closeSealed closes a sealed tenant, also after an interrupt.
+func (d *dataCall) closeSealed(ctx context.Context, sealed *durable.Sealed) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), *d.where.timeout)
+	defer cancel()
+	_ = sealed.Close(ctx) // otherwise the tenant's next Open does its work
+}
 
 // checkFleet refuses another cluster, whose epochs would lock the fleet out of the key.
 func (d *dataCall) checkFleet(ctx context.Context, conn *client.Client, store *durable.Store, id durable.Identity, fleet keys.Fleet) error {
@@ -207,16 +253,14 @@ func (t takeover) attempt(ctx context.Context, f func(*holder.Lease) error) erro
 		return err
 	}
 	// With at least the owner's TTL, the lease outlasts its gate even if this process dies.
-	h, err := holder.New(holder.Config{Store: t.conn, Replica: "tenure-data-restore", TTL: cmp.Or(owner.TTL, 3*time.Second)})
+	h, err := holder.New(holder.Config{Store: t.conn, Replica: "tenure-data-restore", TTL: max(owner.TTL, repairTTL)})
 	if err != nil {
 		return err
 	}
 	var fenced time.Time
 	defer func() {
 		time.Sleep(time.Until(fenced)) // also after an interrupt
-		closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), t.timeout)
-		defer cancel()
-		_ = h.Close(closing) // otherwise the lease expires
+		t.closeHolder(ctx, h)
 	}()
 	var lease *holder.Lease
 	if !owner.Record.Held || owner.Expired {

@@ -105,7 +105,11 @@ func (d *dataCall) restoreAt(ctx context.Context) error {
 	}
 	what := nameCell(key) + " to " + describePoint(p)
 	if *d.dryRun {
-		return d.did(tenantResult{Key: key, Outcome: outcomePlanned, At: p}, "would restore %s", what)
+		r := tenantResult{Key: key, Outcome: outcomePlanned, At: p}
+		if r.DueJobs, err = dueJobs(ctx, store, key, p); err != nil {
+			return err
+		}
+		return d.did(r, "%s", describePlan(r))
 	}
 	return d.replace(ctx, store, id, key, func(lease *holder.Lease) (durable.KeyInfo, string, error) {
 		info, err := store.RestoreAt(ctx, key, lease, p)

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"regexp"
 	"strconv"
@@ -20,40 +19,73 @@ import (
 // tenantLine matches a name, which may be quoted, and an optional bookmark.
 var tenantLine = regexp.MustCompile(`^(.+?)(?:[ \t\x{a0}]+(\d+-\d+))?$`)
 
-// readTenants reads the file of --tenants, and returns each tenant's bookmark. With --at, the
-// tenants have none.
-func (d *dataCall) readTenants(path string) (map[string]string, error) {
-	var data []byte
-	var err error
-	if path == "-" && d.stdin != nil {
-		data, err = io.ReadAll(d.stdin)
-	} else {
-		data, err = os.ReadFile(path)
+// A tenantList is the file of --tenants.
+type tenantList struct {
+	bookmarks map[string]string // of each tenant; empty unless the file undoes a restore
+	lines     map[string]int
+}
+
+func (d *dataCall) readTenants(path string) (tenantList, error) {
+	list := tenantList{make(map[string]string), make(map[string]int)}
+	data, err := d.readAll(path)
+	if err != nil {
+		return list, err
 	}
+	for i, line := range input.Lines(decodeText(data)) {
+		if err := d.addTenant(list, strings.TrimSpace(line), i+1); err != nil {
+			return list, fmt.Errorf("line %d: %v", i+1, err)
+		}
+	}
+	if len(list.bookmarks) == 0 {
+		return list, errors.New("the file lists no tenant")
+	}
+	return list, nil
+}
+
+// readAll does not use [input.Open], which refuses UTF-16.
+func (d *dataCall) readAll(path string) ([]byte, error) {
+	if path == "-" && d.stdin != nil {
+		return input.ReadAll("standard input", d.stdin)
+	}
+	file, err := os.Open(path)
 	if err != nil {
 		return nil, err
 	}
-	tenants := make(map[string]string)
-	for i, line := range strings.Split(strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(decodeText(data)), "\n") {
-		name, bookmark, err := parseTenantLine(strings.TrimSpace(line))
-		switch earlier, seen := tenants[name]; {
-		case err != nil:
-			return nil, fmt.Errorf("line %d: %v", i+1, err)
-		case name == "":
-		case bookmark == "" && !d.given("at"):
-			return nil, fmt.Errorf("line %d: %s has no bookmark, and --at TIME is missing", i+1, nameCell(name))
-		case bookmark != "" && d.given("at"):
-			return nil, fmt.Errorf("line %d: %s has a bookmark; remove it, or omit --at", i+1, nameCell(name))
-		case seen && earlier != bookmark:
-			return nil, fmt.Errorf("line %d: %s has two bookmarks, %s and %s; keep one", i+1, nameCell(name), earlier, bookmark)
-		default:
-			tenants[name] = bookmark
-		}
+	defer file.Close()
+	return input.ReadAll(path, file)
+}
+
+func (d *dataCall) addTenant(list tenantList, line string, number int) error {
+	name, bookmark, err := parseTenantLine(line)
+	editing := len(d.command) > 0
+	switch earlier, seen := list.bookmarks[name]; {
+	case err != nil || name == "":
+		return err
+	case bookmark != "" && editing:
+		return fmt.Errorf("%s has a bookmark; remove it, or quote a name that ends like one: %q", nameCell(name), line)
+	case bookmark == "" && !d.given("at") && !editing:
+		return fmt.Errorf("%s has no bookmark, and --at TIME is missing", nameCell(name))
+	case bookmark != "" && d.given("at"):
+		return fmt.Errorf("%s has a bookmark; remove it, omit --at, or quote a name that ends like one: %q", nameCell(name), line)
+	case seen && earlier != bookmark:
+		return fmt.Errorf("%s has two bookmarks, %s and %s; keep one", nameCell(name), earlier, bookmark)
 	}
-	if len(tenants) == 0 {
-		return nil, errors.New("the file lists no tenant")
+	list.bookmarks[name], list.lines[name] = bookmark, number
+	return nil
+}
+
+var errNoSuchTenant = errors.New("no such tenant")
+
+// noSuchTenant returns the error for a name that the store lacks.
+func (list tenantList) noSuchTenant(name string) error {
+	line, listed := list.lines[name]
+	switch {
+	case !listed:
+		return fmt.Errorf("%w: %s", errNoSuchTenant, nameCell(name))
+	case list.bookmarks[name] != "":
+		return fmt.Errorf("%w, on line %d of --tenants; if it was deleted, see 'tenure data undelete'", errNoSuchTenant, line)
 	}
-	return tenants, nil
+	return fmt.Errorf("%w, on line %d of --tenants; the file must have one name per line, and no header or comment", errNoSuchTenant, line)
 }
 
 // parseTenantLine returns no name for an empty line, or for output that needs no undoing.

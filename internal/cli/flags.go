@@ -25,7 +25,9 @@ type flags struct {
 	operands []*operand
 	tail     *[]string // takes what follows "--"; nil if it is operands, too
 	tailName string
-	checks   []func() error // made once all has been read
+	// split, if set, takes a tail from the arguments, and returns the operands.
+	split  func(operands, rest []string) []string
+	checks []func() error // made once all has been read
 	// variable, if set, returns the environment variable for a flag that is not given.
 	variable func(flag string) (name, value string)
 	source   string // the variable being read, for errors
@@ -87,6 +89,8 @@ func (f *flags) parse(args []string) error {
 	}
 	if f.tail != nil {
 		*f.tail = rest
+	} else if f.split != nil {
+		operands = f.split(operands, rest)
 	} else {
 		operands = append(operands, rest...)
 	}
