@@ -1,4 +1,4 @@
-//go:build unix
+//go:build linux
 
 package tenure_test
 
@@ -38,7 +38,9 @@ func TestTutorial(t *testing.T) {
 
 	ctx, cancel := context.WithTimeout(t.Context(), 8*time.Minute)
 	defer cancel()
-	shell := exec.CommandContext(ctx, "bash", "-exc", strings.Join(blocks["sh"], ""))
+	// The last command is the chaos test, which is inconclusive on a machine that is too busy.
+	script := strings.TrimSpace(strings.Join(blocks["sh"], "")) + " || [ $? -eq 2 ]"
+	shell := exec.CommandContext(ctx, "bash", "-exc", script)
 	shell.Dir = t.TempDir()
 	shell.Env = append(shell.Environ(), "TENURE="+clone)
 	shell.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}

@@ -28,7 +28,7 @@ func run(ctx context.Context, args []string, network node.Network) error {
 	options := &service.Options{TTL: 3 * time.Second, Bootstrap: "auto", Data: "notes-data", Schemes: schemes, Network: network}
 	flags := flag.NewFlagSet("notes", flag.ExitOnError)
 	options.AddFlags(flags)
-	// Ignore TENURE_TLS_*, which the tutorial's shell sets to the CLI's certificate.
+	// Ignore TENURE_TLS_*, which an operator's shell may set to the CLI's certificate.
 	options.TLSCert, options.TLSKey, options.TLSCA, options.TLS.NodeName = "", "", "", ""
 	idle := flags.Duration("idle", 5*time.Minute, "close a tenant after this long without a request")
 	if err := flags.Parse(args); err != nil {
