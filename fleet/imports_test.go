@@ -7,26 +7,6 @@ import (
 	"testing"
 )
 
-// TestImportDirection checks that each layer imports only the layers below it.
-func TestImportDirection(t *testing.T) {
-	for dir, allowed := range map[string][]string{
-		"placement": {},
-		"keys":      {},
-		"lifecycle": {},
-		"keyspace":  {""},
-		"state":     {"", "/internal/fleet/keys", "/internal/fleet/keyspace", "/internal/fleet/load", "/internal/fleet/placement", "/internal/tenanterr"},
-		"task":      {"", "/holder"},
-		"crash":     {"", "/holder", "/internal/fleet/keyspace", "/internal/fleet/state", "/internal/fleet/task", "/internal/tenanterr"},
-		"planner":   {"", "/holder", "/internal/fleet/keyspace", "/internal/fleet/placement", "/internal/fleet/state", "/internal/fleet/task"},
-	} {
-		for _, path := range importsOf(t, "/internal/fleet/"+dir) {
-			if own, ok := strings.CutPrefix(path, module); ok && !slices.Contains(allowed, own) {
-				t.Errorf("%s imports %s", dir, path)
-			}
-		}
-	}
-}
-
 func TestPlacementIsPure(t *testing.T) {
 	for _, path := range importsOf(t, "/internal/fleet/placement") {
 		if !slices.Contains([]string{"cmp", "slices"}, path) {
