@@ -37,7 +37,7 @@ func openMember(ctx context.Context, cfg Config) (*member, error) {
 	if err != nil {
 		return nil, err
 	}
-	m.presence, err = holder.New(holder.Config{Store: m.Node, Replica: cfg.Node.ID, TTL: m.ttl, Clock: cfg.Holder.Clock})
+	m.presence, err = holder.New(holder.Config{Store: m.Node, Replica: cfg.Node.ID, TTL: m.ttl, Clock: cfg.Holder.Clock, DisableLifeline: true})
 	if err != nil {
 		return nil, errors.Join(err, m.Node.Close())
 	}
