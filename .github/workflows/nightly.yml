@@ -1,0 +1,35 @@
+name: nightly
+on:
+  schedule:
+    - cron: 23 2 * * *
+  workflow_dispatch:
+permissions:
+  contents: read
+jobs:
+  part:
+    name: ${{ matrix.part }}
+    strategy:
+      fail-fast: false
+      matrix:
+        include: # .ci/checks/workflows compares this list with ".ci/nightly --list"
+          - {part: long, minutes: 60}
+          - {part: fuzz, minutes: 120}
+          - {part: properties, minutes: 120}
+          - {part: race, minutes: 150}
+          - {part: adapters, minutes: 60}
+          - {part: releases, minutes: 90}
+          - {part: deployments, minutes: 90}
+          - {part: stores, minutes: 60}
+          - {part: sdk, minutes: 45}
+          - {part: running, minutes: 20}
+          - {part: detection, minutes: 120}
+          - {part: samples, minutes: 30}
+          - {part: scale, minutes: 45}
+          - {part: ledger, minutes: 60}
+          - {part: soaks, minutes: 180}
+          - {part: mutants, minutes: 360}
+    uses: ./.github/workflows/part.yml
+    with:
+      script: .ci/nightly
+      part: ${{ matrix.part }}
+      minutes: ${{ matrix.minutes }}
