@@ -11,13 +11,16 @@
 //	reminders    from 0.3.0, the reminders example under tenure host: its source, its data
 //	             directory with SQLite databases, their cache and alarms, an older cache,
 //	             a copy of its store, its last responses and the digests of its exports
+//	apps/go      from 0.4.0, a program on package app, and its data directory with a history, a
+//	             restore and pending jobs; its last responses, each tenant's history as the
+//	             release listed it, and the digests of exports at some bookmarks
+//	apps/sdk     the same for a program on the SDK, and the packed SDK
 //	r1, ledgers  the data of a replica of the ledger example
 package released
 
 import (
 	"archive/tar"
 	"compress/gzip"
-	"embed"
 	"errors"
 	"io"
 	"os"
@@ -26,12 +29,25 @@ import (
 	"testing"
 )
 
-//go:embed testdata/released
-var archives embed.FS
+// archives is the directory of the recordings. It is empty in a downloaded module, which
+// does not contain them.
+var archives = findArchives()
+
+// findArchives searches upwards, because a test runs in the directory of its package.
+func findArchives() string {
+	dir, _ := os.Getwd()
+	for ; dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
+		path := filepath.Join(dir, "internal", "released", "testdata", "released")
+		if _, err := os.Stat(path); err == nil {
+			return path
+		}
+	}
+	return ""
+}
 
 // Releases returns the commits of all releases.
 func Releases() (commits []string) {
-	files, _ := archives.ReadDir("testdata/released")
+	files, _ := os.ReadDir(archives)
 	for _, file := range files {
 		commits = append(commits, strings.TrimSuffix(file.Name(), ".tar.gz"))
 	}
@@ -41,6 +57,9 @@ func Releases() (commits []string) {
 // Extract unpacks a release's data into a temporary directory and returns its path.
 func Extract(t testing.TB, release string) string {
 	t.Helper()
+	if archives == "" {
+		t.Skip("the data of the releases is only in the repository")
+	}
 	dir := t.TempDir()
 	if err := extract(release, dir); err != nil {
 		t.Fatal(err)
@@ -49,7 +68,7 @@ func Extract(t testing.TB, release string) string {
 }
 
 func extract(release, dir string) error {
-	file, err := archives.Open("testdata/released/" + release + ".tar.gz")
+	file, err := os.Open(filepath.Join(archives, release+".tar.gz"))
 	if err != nil {
 		return err
 	}
