@@ -37,6 +37,7 @@ func (k keyStore) readSegments(ctx context.Context, c *chapter, end uint64, keep
 // archive copies h's segments before end into a chapter, and also its snapshot if that is
 // about to be replaced. The chapter becomes part of the history when a head names it.
 func (k keyStore) archive(ctx context.Context, id upload, h head, end uint64, withSnapshot bool) (*chapter, error) {
+	k.compress = k.compress && h.compressed
 	c := liveChapter(h)
 	var (
 		previous *chapter
@@ -106,7 +107,13 @@ func (k keyStore) archivePart(ctx context.Context, s snapshot, n uint64) error {
 		return err
 	}
 	k.buffers.parts.observe(len(part))
-	return k.putPast(ctx, pastPart(s.part(n)), part)
+	if err = k.putPast(ctx, pastPart(s.part(n)), part); err != nil && k.compress {
+		// A backend may refuse to replace the uncompressed copy that a failed checkpoint has left.
+		if _, missing := k.getPast(ctx, pastPart(s.part(n))); missing == nil {
+			return nil
+		}
+	}
+	return err
 }
 
 // archiveFor stores what snapshot s replaces, given the first segment that it does not
@@ -114,12 +121,12 @@ func (k keyStore) archivePart(ctx context.Context, s snapshot, n uint64) error {
 //
 // idleAt is the time at which the checkpoint began, if its Log had not appended anything.
 // Only such a checkpoint can change the state without a record, as an import does.
-func (l *Log) archiveFor(ctx context.Context, h head, end position, s snapshot, first uint64, idleAt int64) (lineage, error) {
+func (l *Log) archiveFor(ctx context.Context, id identityRecord, h head, end position, s snapshot, first uint64, idleAt int64) (lineage, error) {
 	if !h.hasHistory() {
 		return lineage{}, nil
 	}
 	next := lineage{Since: l.now().UnixNano(), Writer: s.epoch}
-	if l.retention == RetentionOff {
+	if id.Retention == RetentionOff {
 		return next, nil
 	}
 	if first < end.segment { // the snapshot may end inside this segment
@@ -131,7 +138,9 @@ func (l *Log) archiveFor(ctx context.Context, h head, end position, s snapshot, 
 			first++
 		}
 	}
-	c, err := l.store.archive(ctx, upload{s.epoch, s.number}, h, first, len(s.bases) == 0)
+	k := l.store
+	k.compress = id.compresses()
+	c, err := k.archive(ctx, upload{s.epoch, s.number}, h, first, len(s.bases) == 0)
 	if err != nil {
 		return next, err
 	}

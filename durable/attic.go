@@ -18,7 +18,7 @@ const atticPrefix = "past-"
 func (k keyStore) attic() keyStore {
 	id, _ := hex.DecodeString(k.id) // an ID is hexadecimal
 	id[len(id)-1] ^= 0xff
-	return keyStore{backend: k.backend, id: hex.EncodeToString(id), buffers: k.buffers}
+	return keyStore{backend: k.backend, id: hex.EncodeToString(id), buffers: k.buffers, stats: k.stats}
 }
 
 // An upload identifies one attempt to write a snapshot, and the chapter that it creates.
@@ -58,8 +58,17 @@ func parsePast(name string) (p pastObject, ok bool) {
 	return p, p.name() == name && (kind == indexKind || kind == packKind || kind == partKind)
 }
 
-func (k keyStore) putPast(ctx context.Context, p pastObject, payload []byte) error {
-	return k.attic().putNamed(ctx, p.name(), payload)
+func (k keyStore) putPast(ctx context.Context, p pastObject, payload []byte) (err error) {
+	stored := len(payload)
+	if k.compress {
+		stored, err = k.attic().putCompressed(ctx, p.name(), payload)
+	} else {
+		err = k.attic().putNamed(ctx, p.name(), payload)
+	}
+	if err == nil {
+		k.stats.historyWritten.Add(uint64(stored))
+	}
+	return err
 }
 
 func (k keyStore) getPast(ctx context.Context, p pastObject) ([]byte, error) {

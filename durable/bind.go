@@ -160,7 +160,10 @@ func (b binding) record(ctx context.Context) error {
 			return err // or write it again, because a visible record may not be durable
 		}
 		id.ID, id.Fleet = cmp.Or(id.ID, rand.Text()), string(b.fleet)
-		return b.refuseEmpty(ctx)
+		if err := b.refuseEmpty(ctx); err != nil {
+			return err
+		}
+		return b.compressIfNew(ctx, id)
 	})
 	if err != nil {
 		return err
@@ -211,7 +214,7 @@ func (b binding) adopt(ctx context.Context) error {
 		if id.Copy {
 			former = b.fleet // no replica uses a copy
 		}
-		*id = identityRecord{Identity: Identity{ID: cmp.Or(id.ID, rand.Text()), Fleet: string(b.fleet), Retention: id.Retention}}
+		*id = identityRecord{Identity: Identity{ID: cmp.Or(id.ID, rand.Text()), Fleet: string(b.fleet), Retention: id.Retention}, storedSettings: id.storedSettings}
 		return b.refuseRunning(ctx, former)
 	})
 	if err != nil {

@@ -96,12 +96,17 @@ func (l *Log) writeCheckpoint(ctx context.Context, seq uint64, state io.Reader) 
 	if s, err = l.store.putSnapshot(ctx, s, state); err != nil {
 		return err
 	}
+	var id identityRecord
+	if h.hasHistory() {
+		id, _ = l.parent.checkRecord(ctx) // without the settings, the history simply continues
+		h.compressed = h.compressed || id.compresses() && id.Retention != RetentionOff
+	}
 	l.unsettledSwap = true
 	names, err := l.confirmUpload(ctx, h, s)
 	if err != nil {
 		return err
 	}
-	if h.lineage, err = l.archiveFor(ctx, h, end, s, first, idleAt); err != nil {
+	if h.lineage, err = l.archiveFor(ctx, id, h, end, s, first, idleAt); err != nil {
 		return err
 	}
 	h = h.withSnapshot(s, first)

@@ -12,7 +12,7 @@ import (
 
 // CopyTo copies every key to another store while the owners keep writing. Each key is
 // copied as [Store.Export] reads it, so keys can be from different instants. It writes
-// nothing to s. The copy gets the retention, but not the history before the current logs.
+// nothing to s. The copy gets the settings, but not the history before the current logs.
 //
 // The destination must be empty, or an earlier copy of s that has not been adopted. Only
 // what has changed is transferred, so repeat the call to update a backup or to resume
@@ -53,7 +53,7 @@ func (s *Store) beginCopy(ctx context.Context, to *Store) (run string, err error
 	if to == nil {
 		return "", &tenure.InvalidError{Field: "to", Value: "nil", Bound: "a store"}
 	}
-	source, err := s.checkIdentity(ctx)
+	source, err := s.checkRecord(ctx)
 	if err != nil {
 		return "", err
 	}
@@ -64,10 +64,11 @@ func (s *Store) beginCopy(ctx context.Context, to *Store) (run string, err error
 	}
 	run = rand.Text()
 	_, err = updateRecord(ctx, to.at(identityID), func(id *identityRecord) error {
-		if err := s.checkDestination(ctx, source, to, id.Identity); err != nil {
+		if err := s.checkDestination(ctx, source.Identity, to, id.Identity); err != nil {
 			return err
 		}
 		id.Identity = Identity{ID: cmp.Or(id.ID, rand.Text()), Fleet: source.Fleet, Retention: source.Retention, Copy: true, Source: source.ID, Unfinished: true}
+		id.storedSettings = source.storedSettings
 		id.Run = run
 		return nil
 	})

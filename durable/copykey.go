@@ -41,6 +41,7 @@ func (c *keyCopy) run(ctx context.Context) (err error) {
 	})
 	c.from.located, c.from.load = c.begin, c.load
 	info, h := c.from.run(ctx), c.from.head
+	h.compressed = false // the copy has no history, so 0.4.0 can read it
 	switch {
 	case info.Err != nil || h.seal == 0:
 		return info.Err

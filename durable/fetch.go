@@ -25,6 +25,7 @@ type fetcher struct {
 	unread, end uint64 // the objects that have not been requested
 	window      []chan fetched
 	largest     int
+	snapshot    snapshot        // that the objects are parts of, if any
 	current     *inflight.Share // of the object that next returned last
 }
 
@@ -43,7 +44,7 @@ func (k keyStore) fetchSegments(ctx context.Context, h head, start, end uint64) 
 
 // fetchParts starts to read the snapshot's parts from start on.
 func (k keyStore) fetchParts(ctx context.Context, s snapshot, start uint64) *fetcher {
-	f := &fetcher{store: k, object: s.part, unread: start, end: s.parts}
+	f := &fetcher{store: k, object: s.part, unread: start, end: s.parts, snapshot: s}
 	if s.isFull(start) {
 		f.largest = partBytes
 	}
@@ -68,6 +69,9 @@ func (f *fetcher) fill(window int) {
 }
 
 func (f *fetcher) expectedBytes() int {
+	if f.snapshot.isFull(f.unread) {
+		return partBytes
+	}
 	return cmp.Or(f.largest, f.store.buffers.guess(f.object(f.unread)).bytes())
 }
 
@@ -99,6 +103,9 @@ func (f *fetcher) next() fetched {
 	f.window, f.current = f.window[1:], r.share
 	f.current.Lend()
 	if r.err == nil {
+		if o := r.object; o.snapshot && o.part > 0 && !f.snapshot.isFull(o.part-1) {
+			f.largest = 0 // a layer is usually much smaller than its base
+		}
 		f.largest = max(f.largest, len(r.payload))
 		f.fill(min(windowBytes/(f.largest+1)+1, maxWindow))
 	}

@@ -19,10 +19,15 @@ const (
 	formatVersion = 1
 	recordVersion = 2 // of the heads that describe the store; 0.2.0 skips them
 	timedVersion  = 4 // of a head with history: the nonce, the lineage, and a head of version 1 or 3
-	prefixBytes   = len(magic) + 4
-	nonceBytes    = 16
-	lengthBytes   = 4       // before each record of a segment
-	partBytes     = 4 << 20 // of a snapshot part
+
+	// compressedVersion is that of a compressed object. It is also that of a head like version 4
+	// whose history may have such objects, so that 0.4.0 leaves the key alone.
+	compressedVersion = 5
+
+	prefixBytes = len(magic) + 4
+	nonceBytes  = 16
+	lengthBytes = 4       // before each record of a segment
+	partBytes   = 4 << 20 // of a snapshot part
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -77,6 +82,14 @@ func frameAs(version uint32, path string, payload []byte) []byte {
 
 func unframe(path string, data []byte) ([]byte, error) { return unframeAs(formatVersion, path, data) }
 
+// versionOf returns the version that a frame claims to have, or 0.
+func versionOf(data []byte) uint32 {
+	if len(data) < prefixBytes {
+		return 0
+	}
+	return binary.BigEndian.Uint32(data[len(magic):])
+}
+
 func unframeAs(version uint32, path string, data []byte) ([]byte, error) {
 	end := len(data) - crc32.Size
 	if end < prefixBytes || string(data[:len(magic)]) != magic {
@@ -119,14 +132,19 @@ func encodeHead(id string, h head) []byte {
 	}
 	// The nonce comes first in every version, because a backend may compare only that much.
 	payload, _ = binary.Append(payload[:nonceBytes], binary.BigEndian, h.lineage) // cannot fail for this type
-	return frameAs(timedVersion, id+"/head", append(payload, data...))
+	version := uint32(timedVersion)
+	if h.compressed {
+		version = compressedVersion
+	}
+	return frameAs(version, id+"/head", append(payload, data...))
 }
 
 func decodeHead(id string, data []byte) (head, error) {
-	if len(data) < prefixBytes || binary.BigEndian.Uint32(data[len(magic):]) != timedVersion {
+	version := versionOf(data)
+	if version != timedVersion && version != compressedVersion {
 		return decodePlainHead(id, data)
 	}
-	payload, err := unframeAs(timedVersion, id+"/head", data)
+	payload, err := unframeAs(version, id+"/head", data)
 	if err != nil {
 		return head{}, err
 	}
@@ -138,6 +156,7 @@ func decodeHead(id string, data []byte) (head, error) {
 	}
 	h, err := decodePlainHead(id, payload[n:])
 	h.lineage = l
+	h.compressed = version == compressedVersion
 	return h, err
 }
 

@@ -22,6 +22,10 @@ type head struct {
 	snapshot snapshot
 	runs     []run
 	lineage  lineage
+
+	// compressed is set before the first compressed object enters the key's attic, and stays
+	// set while the history continues.
+	compressed bool
 }
 
 // A snapshot locates the state up to record seq. Its epoch is 0 if there is none.

@@ -95,19 +95,9 @@ func chronicle(t *testing.T, b durable.Backend) (*durable.Store, *durable.Log) {
 
 // The golden file has the store of chronicle, after epoch 3 has restored bookmark 1-3 at second 9.
 func TestHistoryFormat(t *testing.T) {
-	data, err := os.ReadFile("testdata/history4.golden")
-	must(t, err)
-	var golden map[string][]byte
-	must(t, json.Unmarshal(data, &golden))
 	synctest.Test(t, func(t *testing.T) {
-		ctx, old, fresh := t.Context(), memory(), memory()
-		for _, path := range slices.Sorted(maps.Keys(golden)) { // "head" precedes the other names
-			if id, name, _ := strings.Cut(path, "/"); name == "head" {
-				must(t, errorOf(old.Swap(ctx, id, "", golden[path])))
-			} else {
-				must(t, old.Put(ctx, id, name, golden[path]))
-			}
-		}
+		ctx, fresh := t.Context(), memory()
+		old, golden := loadDump(t, "testdata/history4.golden")
 		store := durable.New(old)
 		must(t, store.Verify(ctx, nil))
 		if got, want := bookmarks(t, store), "3-3<1-3 2-8 2-7 2-6 2-5 1-4 1-3 1-2 1-1 0-0"; got != want || identity(t, old).Retention != retention {
@@ -127,6 +117,25 @@ func TestHistoryFormat(t *testing.T) {
 			}
 		}
 	})
+}
+
+// loadDump returns a backend with the content of a golden file that has the result of dump.
+func loadDump(t *testing.T, file string) (b durable.Backend, golden map[string][]byte) {
+	data, err := os.ReadFile(file)
+	must(t, err)
+	must(t, json.Unmarshal(data, &golden))
+	b = memory()
+	for path, data := range golden {
+		if id, isHead := strings.CutSuffix(path, "/head"); isHead {
+			must(t, errorOf(b.Swap(t.Context(), id, "", data)))
+		}
+	}
+	for path, data := range golden {
+		if id, name, _ := strings.Cut(path, "/"); name != "head" {
+			must(t, b.Put(t.Context(), id, name, data))
+		}
+	}
+	return b, golden
 }
 
 // dump returns all heads and objects by their paths.

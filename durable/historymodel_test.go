@@ -335,6 +335,7 @@ func runHistory(t *testing.T, seed uint64, count map[string]int) {
 		return a.store.Sweep(ctx)
 	}
 	must(t, spawn().store.SetRetention(ctx, nil, "", retained))
+	must(t, spawn().store.SetCompression(ctx, nil, "", seed%3 == 1))
 
 	for step := 0; step < 250 && !t.Failed(); step++ {
 		p.clock += r.Int64N(6)

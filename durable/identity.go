@@ -44,6 +44,7 @@ type Identity struct {
 // An identityRecord is the stored form of an Identity.
 type identityRecord struct {
 	Identity
+	storedSettings
 	Run string `json:"run,omitempty"` // names the last CopyTo, which alone may finish the copy
 }
 
@@ -64,8 +65,14 @@ func (s *Store) Identity(ctx context.Context) (Identity, error) {
 // checkIdentity reads the identity, and fails if this Store has seen another. An absent
 // head is evidence only if this succeeds afterwards: a missing volume has no heads.
 func (s *Store) checkIdentity(ctx context.Context) (Identity, error) {
+	id, err := s.checkRecord(ctx)
+	return id.Identity, err
+}
+
+// checkRecord is checkIdentity, and also returns the settings.
+func (s *Store) checkRecord(ctx context.Context) (identityRecord, error) {
 	pinned := s.pinned.Load()
-	id, err := s.readIdentity(ctx)
+	id, _, err := readRecord[identityRecord](ctx, s.at(identityID))
 	switch {
 	case errors.Is(err, ErrDamaged):
 		return id, fmt.Errorf("%w (this is the store's identity, which 'tenure data adopt' replaces)", err)

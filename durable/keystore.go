@@ -17,7 +17,10 @@ type keyStore struct {
 	backend Backend
 	id      string
 	buffers *buffers
+	stats   *stats
 	past    *pastReader // if set, get also finds objects that have moved to the history
+
+	compress bool // the store's setting, for putPast
 }
 
 func (k keyStore) path(o object) string { return k.id + "/" + o.name() }
@@ -99,7 +102,7 @@ func (k keyStore) getNamed(ctx context.Context, name string) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read %s: %w", name, err)
 	}
-	return unframe(k.id+"/"+name, data)
+	return unframeObject(k.id+"/"+name, data)
 }
 
 func (k keyStore) getSegment(ctx context.Context, o object) (segment, error) {

@@ -22,6 +22,7 @@ var errClosed = fmt.Errorf("the log is closed: %w", ErrBroken)
 type Log struct {
 	key     string
 	storeID string
+	parent  *Store
 	store   keyStore
 	backend *fencedBackend // of store
 	stats   *stats
@@ -29,10 +30,9 @@ type Log struct {
 	options Options
 	checks  batch.Batcher[struct{}] // of the seal
 
-	now       func() time.Time
-	retention time.Duration // the store's, at Open
-	timed     bool          // the key records history
-	gap       uint64        // the number after the last segment that Open found missing, or 0
+	now   func() time.Time
+	timed bool   // the key records history
+	gap   uint64 // the number after the last segment that Open found missing, or 0
 
 	stateMu sync.RWMutex // guards the caller's state and applied; taken before mu
 	applied uint64       // the last record passed to Apply

@@ -130,6 +130,11 @@ func (m mount) Read(path string) (data []byte, err error) {
 	return data, err
 }
 
+func (m mount) Size(path string) (int64, error) {
+	data, err := m.Read(path)
+	return int64(len(data)), err
+}
+
 func (m mount) List(path string) iter.Seq2[string, error] {
 	return func(yield func(string, error) bool) {
 		var names []string

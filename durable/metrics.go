@@ -57,6 +57,12 @@ func (s *Store) WriteMetrics(w io.Writer) error {
 	out.Counter("tenure_store_checkpoint_failures_total", "Checkpoints that failed, except because of a takeover.", stats.checkpointFailures.Load())
 	out.Counter("tenure_store_broken_logs_total", "Logs that failed and had to be reopened, except because of a takeover.", stats.broken.Load())
 	out.Counter("tenure_store_rollbacks_total", "Times that an open log or a cached state found the store older than it had been.", stats.rollbacks.Load())
+	out.Counter("tenure_store_history_written_bytes_total", "Bytes that this process has added to histories, after compression.", stats.historyWritten.Load())
+	var swept sweepRecord
+	if last := stats.lastSweep.Load(); last != nil {
+		swept = *last
+	}
+	out.Gauge("tenure_store_history_bytes", "Stored size of all histories at the last sweep. Every replica reports the whole store.", float64(swept.HistoryBytes))
 	_, err := out.WriteTo(w)
 	return err
 }

@@ -96,18 +96,19 @@ type claim struct {
 func (c *claim) inspect(ctx context.Context) (head, string, error) {
 	var (
 		name           keyName
-		id             Identity
+		id             identityRecord
 		nameErr, idErr error
 		reads          sync.WaitGroup
 	)
 	reads.Go(func() { name, nameErr = c.readName(ctx) })
-	reads.Go(func() { id, idErr = c.store.checkIdentity(ctx) })
+	reads.Go(func() { id, idErr = c.store.checkRecord(ctx) })
 	h, version, err := c.readHead(ctx)
 	reads.Wait()
 	if idErr == nil && err == nil && version == "" {
-		id, idErr = c.store.checkIdentity(ctx)
+		id, idErr = c.store.checkRecord(ctx)
 	}
 	c.identified, c.retention, c.hasLog = id.ID != "", id.Retention, !h.empty()
+	c.compress = id.compresses()
 	c.named = c.hasLog && name == c.want
 	c.staleName = name != c.want && name != keyName{}
 	if c.staleName && c.hasLog {
@@ -200,6 +201,10 @@ type KeyInfo struct {
 	Seq     uint64 `json:"seq"`     // of the last record
 	Backlog uint64 `json:"backlog"` // the number of records since the snapshot
 	Bytes   int64  `json:"bytes"`   // of the snapshot and the segments
+
+	// HistoryBytes is the stored size of the key's earlier logs. Only [Store.Stat] and
+	// [Store.List] set it, and only on files, PostgreSQL and S3.
+	HistoryBytes int64 `json:"history_bytes,omitempty"`
 
 	// Undo is the bookmark of the state that a restore has replaced. It is empty if the store
 	// has no retention, or if the key had no log. See [Store.RestoreAt].

@@ -145,6 +145,7 @@ func (c *claim) sealedForRestore(h head, epoch uint64) head {
 		h = h.withHistory(c.store.now())
 	}
 	h.seal = epoch
+	h.compressed = h.compressed || c.compress && c.retention != RetentionOff
 	return h
 }
 
@@ -186,6 +187,7 @@ func (r *restoration) keep(ctx context.Context, h *head, old head, end uint64) (
 	if err != nil {
 		return bookmark{}, err
 	}
+	h.compressed = old.compressed
 	h.lineage = r.origin
 	h.lineage.Since, h.lineage.Writer, h.lineage.Past = r.store.now().UnixNano(), h.seal, c.id
 	all := c.moments()

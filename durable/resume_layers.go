@@ -38,6 +38,10 @@ func (l *Log) Extend(ctx context.Context, seq uint64, changes io.Reader) error {
 	return l.Checkpoint(ctx, seq, extension{changes})
 }
 
+// HasHistory reports whether the key records history, which then keeps every snapshot that
+// [Log.Checkpoint] replaces. [Log.Extend] replaces none.
+func (l *Log) HasHistory() bool { return l.timed }
+
 // SnapshotEnd reads the last n bytes of the stored snapshot, or all of a shorter one. A caller
 // of [Log.Extend] can end each layer with a digest, and compare it before adding the next.
 func (l *Log) SnapshotEnd(ctx context.Context, n int) ([]byte, error) {

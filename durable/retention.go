@@ -6,23 +6,16 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"net/url"
 	"slices"
-	"strconv"
-	"strings"
 	"time"
 
 	"example.com/tenure"
 	"example.com/tenure/internal/fleet/keys"
-	"example.com/tenure/internal/fleet/keyspace"
 )
 
 // RetentionOff is the retention that ends the recording of history, and lets [Store.Sweep]
 // delete all of it.
 const RetentionOff time.Duration = -1
-
-// historyProtocol is the first version of the fleet protocol whose replicas know history.
-const historyProtocol = 3
 
 // SetRetention sets how long the replaced states of every key stay recoverable: see
 // [Store.History]. A key records history from its next Open. [Store.Sweep] deletes what
@@ -41,41 +34,11 @@ func (s *Store) setRetention(ctx context.Context, b binding, d time.Duration) er
 	if d <= 0 && d != RetentionOff {
 		return &tenure.InvalidError{Field: "retention", Value: d.String(), Bound: "positive, or RetentionOff"}
 	}
-	id, err := s.checkIdentity(ctx)
-	if err == nil && d > 0 && (id.Fleet != "" || b.cluster != nil) {
-		if err = cmp.Or(b.validate(), b.accept(id)); err == nil {
-			err = b.refuseOlder(ctx)
-		}
+	needed := noRequirement
+	if d > 0 {
+		needed = historySupport
 	}
-	if err == nil {
-		err = s.createIdentity(ctx)
-	}
-	if err != nil {
-		return err
-	}
-	_, err = updateRecord(ctx, s.at(identityID), func(id *identityRecord) error {
-		if id.Retention = d; id.ID != s.id() {
-			return fmt.Errorf("%w: its identity has changed to %s", ErrWrongStore, id.name())
-		}
-		return nil
-	})
-	return err
-}
-
-// refuseOlder fails if a running replica would refuse the keys that record history.
-func (b binding) refuseOlder(ctx context.Context) error {
-	var older []string
-	err := keyspace.Each(ctx, b.cluster, b.fleet.Members(), func(v tenure.View) {
-		_, query, _ := strings.Cut(v.Record.Key, "?")
-		attrs, _ := url.ParseQuery(query)
-		if protocol, _ := strconv.Atoi(attrs.Get("v")); v.Record.Held && !v.Expired && protocol < historyProtocol {
-			older = append(older, v.Record.Owner)
-		}
-	})
-	if err == nil && len(older) > 0 {
-		return fmt.Errorf("replica %s uses Tenure 0.3.0 or earlier, which cannot open a tenant that records history; upgrade all replicas first", tenure.Quote(older[0]))
-	}
-	return err
+	return b.change(ctx, needed, func(id *identityRecord) { id.Retention = d })
 }
 
 // cutoff returns the time up to which history has expired. A retention that is not set expires

@@ -31,6 +31,8 @@ type stats struct {
 	broken                          atomic.Uint64
 	checkpoints, checkpointFailures atomic.Uint64
 	lastCheckpointFailure           atomic.Pointer[failure]
+	historyWritten                  atomic.Uint64               // bytes
+	lastSweep                       atomic.Pointer[sweepRecord] // nil until this Store has read or written one
 	rollbacks                       atomic.Uint64
 	lastRollback                    atomic.Pointer[failure]
 }

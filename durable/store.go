@@ -41,7 +41,7 @@ func New(backend Backend) *Store {
 }
 
 func (s *Store) at(id string) keyStore {
-	return keyStore{backend: s.backend, id: id, buffers: s.buffers}
+	return keyStore{backend: s.backend, id: id, buffers: s.buffers, stats: &s.backend.stats}
 }
 
 // forKey validates the arguments of an operation that needs a lease.

@@ -1,6 +1,7 @@
 package durable
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"example.com/tenure/durable/internal/contract"
@@ -26,7 +28,8 @@ type Scanner interface {
 const stalledAfter = longTimeout + retryWindow + 5*time.Second
 
 type sweepRecord struct {
-	Finished time.Time `json:"finished"`
+	Finished     time.Time `json:"finished"`
+	HistoryBytes int64     `json:"history_bytes,omitempty"`
 }
 
 // Sweep deletes the objects that crashed or paused owners left behind, and the history
@@ -40,8 +43,11 @@ func (s *Store) Sweep(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("durable: sweep: %w", err)
 	}
-	var failed failures
-	for keyErr, err := range s.sweepKeys(ctx, id) {
+	var (
+		failed       failures
+		historyBytes atomic.Int64
+	)
+	for keyErr, err := range s.sweepKeys(ctx, id, &historyBytes) {
 		if err != nil {
 			return fmt.Errorf("durable: sweep: %w", err)
 		}
@@ -50,7 +56,7 @@ func (s *Store) Sweep(ctx context.Context) error {
 		}
 	}
 	failed.add(s.sweepJournal(ctx, s.cutoff(id)))
-	if err := s.recordSweep(ctx); err != nil && !contract.IsFull(err) {
+	if err := s.recordSweep(ctx, historyBytes.Load()); err != nil && !contract.IsFull(err) {
 		return errors.Join(failed.err("sweep"), fmt.Errorf("durable: sweep: %w", err))
 	}
 	return failed.err("sweep")
@@ -64,25 +70,29 @@ func (s *Store) LastSweep(ctx context.Context) (time.Time, error) {
 	if err != nil && !errors.Is(err, ErrDamaged) { // the next Sweep replaces a damaged record
 		return time.Time{}, fmt.Errorf("durable: %w", err)
 	}
+	s.backend.stats.lastSweep.Store(&r)
 	return r.Finished, nil
 }
 
-func (s *Store) recordSweep(ctx context.Context) error {
+func (s *Store) recordSweep(ctx context.Context, historyBytes int64) error {
 	if id, err := s.checkIdentity(ctx); err != nil || id.ID == "" {
 		return err
 	}
 	if err := resetIfDamaged[sweepRecord](ctx, s.at(sweepID)); err != nil {
 		return err
 	}
-	_, err := updateRecord(ctx, s.at(sweepID), func(r *sweepRecord) error {
+	r, err := updateRecord(ctx, s.at(sweepID), func(r *sweepRecord) error {
 		r.Finished = time.Now().UTC()
+		r.HistoryBytes = historyBytes
 		return nil
 	})
+	s.backend.stats.lastSweep.Store(&r)
 	return err
 }
 
-// sweepKeys yields the outcome for each key, and then any error that ended the sweep.
-func (s *Store) sweepKeys(ctx context.Context, id Identity) iter.Seq2[error, error] {
+// sweepKeys yields the outcome for each key, and then any error that ended the sweep. It adds
+// the size of the remaining histories to historyBytes.
+func (s *Store) sweepKeys(ctx context.Context, id Identity, historyBytes *atomic.Int64) iter.Seq2[error, error] {
 	var attics sync.Map // that have been swept
 	sweep := func(ctx context.Context, k keyStore, names []string) error {
 		if !slices.ContainsFunc(names, func(name string) bool { return strings.HasPrefix(name, atticPrefix) }) {
@@ -91,7 +101,10 @@ func (s *Store) sweepKeys(ctx context.Context, id Identity) iter.Seq2[error, err
 		if _, swept := attics.LoadOrStore(k.id, true); swept {
 			return nil
 		}
-		return k.attic().sweepHistory(ctx, s.cutoff(id))
+		err := k.attic().sweepHistory(ctx, s.cutoff(id))
+		bytes, sizeErr := s.historyBytes(ctx, k.attic())
+		historyBytes.Add(bytes)
+		return cmp.Or(err, sizeErr)
 	}
 	if scanner, ok := s.backend.inner.(Scanner); ok {
 		return inParallel(ctx, keyConcurrency, groupByID(s.backend.list(ctx, scanner.Scan)), func(ctx context.Context, g objectGroup) error {

@@ -13,7 +13,12 @@ import (
 // Stat reads and verifies a key's whole log, without a lease. It returns [ErrNotFound]
 // for an absent or erased key.
 func (s *Store) Stat(ctx context.Context, key string) (KeyInfo, error) {
-	info, err := s.readKey(ctx, key, new(reading))
+	r := new(reading)
+	info, err := s.readKey(ctx, key, r)
+	if err == nil {
+		s.addHistoryBytes(ctx, r, &info)
+		err = info.Err
+	}
 	return info, opError("read", key, err)
 }
 
@@ -31,6 +36,7 @@ func (s *Store) List(ctx context.Context, report func(KeyInfo)) error {
 				info.Bytes += partBytes
 			}
 		}
+		s.addHistoryBytes(ctx, r, &info)
 		return info
 	})
 }

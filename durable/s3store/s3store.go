@@ -151,6 +151,23 @@ func (b *backend) Scan(ctx context.Context) iter.Seq2[string, error] {
 	return b.children(ctx, b.prefix, nil)
 }
 
+// Size returns the total size of an ID's objects.
+func (b *backend) Size(ctx context.Context, id string) (total int64, err error) {
+	input := &s3.ListObjectsV2Input{Bucket: &b.bucket, Prefix: b.key(id, "")}
+	for pages := s3.NewListObjectsV2Paginator(b.client, input); pages.HasMorePages(); {
+		page, err := pages.NextPage(ctx)
+		if err != nil {
+			return 0, err
+		}
+		for _, object := range page.Contents {
+			if aws.ToString(object.Key) != *b.key(id, headName) {
+				total += aws.ToInt64(object.Size)
+			}
+		}
+	}
+	return total, nil
+}
+
 // children yields the names under a prefix, up to the delimiter if any, except "head".
 func (b *backend) children(ctx context.Context, prefix string, delimiter *string) iter.Seq2[string, error] {
 	return func(yield func(string, error) bool) {

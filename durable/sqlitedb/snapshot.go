@@ -24,6 +24,11 @@ const (
 	snapshotTenures  = 500
 	snapshotRetry    = 10 * time.Second
 
+	// A snapshot has at most one layer per MiB. A history keeps every full snapshot, so a key
+	// with one has historyLayers, and one more per historyLayerBytes.
+	historyLayers     = 32
+	historyLayerBytes = 512 << 10
+
 	snapshotRecordBytes = 64 << 10 // each upload and each download buffers one record
 	closeWaitBytes      = 16 << 20 // Close abandons an upload that has more left
 )
@@ -118,8 +123,8 @@ func (p *snapshot) finished() bool {
 }
 
 // upload adds the changed pages to the stored snapshot as a layer. It replaces the
-// snapshot instead once that would be twice the database's size, or have more than one
-// layer per MiB. Records, layers and replacements thus each cost at most the changed pages.
+// snapshot instead once that would be twice the database's size, or have too many
+// layers. Records, layers and replacements thus each cost at most the changed pages.
 // It also replaces a snapshot that it cannot check by its digest, or that has lost a part.
 func (p *snapshot) upload(ctx context.Context, log *durable.Log) {
 	defer close(p.done)
@@ -128,7 +133,11 @@ func (p *snapshot) upload(ctx context.Context, log *durable.Log) {
 	if p.err = err; err != nil {
 		return
 	}
-	if added := int64(len(p.changed)) * int64(p.table.pageSize); extends && stored.SnapshotBytes+added < 2*size && stored.Layers<<20 < size {
+	layerFits := stored.Layers<<20 < size
+	if log.HasHistory() {
+		layerFits = stored.Layers < historyLayers+size/historyLayerBytes
+	}
+	if added := int64(len(p.changed)) * int64(p.table.pageSize); extends && stored.SnapshotBytes+added < 2*size && layerFits {
 		if p.err = log.Extend(ctx, p.seq, p.layer(p.changed)); !errors.Is(p.err, durable.ErrCheckpointRequired) && !errors.Is(p.err, durable.ErrDamaged) {
 			return
 		}

@@ -26,7 +26,7 @@ var dataVerb = verb{
 A STORE is a directory, postgres://USER@HOST/DATABASE or s3://BUCKET/PREFIX.
 URLs need a released binary. The first seven actions do not contact the cluster.
 
-  list                      each key's size, records since its snapshot, and epoch
+  list                      each key's size, records, epoch, and size of its history
   show [KEY]                the same for one key; without KEY, the store's identity
   export KEY PATH           write a key to a new directory, or a SQLite key to a file
   export --all DIR          keep one SQLite file per tenant current; repeatable
@@ -34,6 +34,7 @@ URLs need a released binary. The first seven actions do not contact the cluster.
   copy FROM TO              copy or back up a store while the fleet runs; repeatable
   sweep                     delete expired history now; a service does so daily
   retention [PERIOD|off]    show or set how long earlier states are kept, such as 30d
+  compression [on|off]      show or set whether that history is compressed
   restore KEY --at TIME     return one tenant to an earlier state
   restore --all --at TIME   the same for every tenant that has changed; repeatable
   restore --run ID          continue a restore of many tenants; --undo undoes any run
@@ -110,6 +111,7 @@ var dataActions = []dataAction{
 	{"copy", "", []string{"FROM", "TO"}, nil, (*dataCall).copy},
 	{"sweep", "", nil, []string{"store"}, (*dataCall).sweep},
 	{"retention", "", []string{"[PERIOD]"}, []string{"store", "fleet"}, (*dataCall).retention},
+	{"compression", "", []string{"[on|off]"}, []string{"store", "fleet"}, (*dataCall).compression},
 	{"restore", "all", nil, restoreManyFlags, (*dataCall).restoreMany},
 	{"restore", "tenants", nil, restoreManyFlags, (*dataCall).restoreMany},
 	{"restore", "run", nil, []string{"store", "fleet", "dry-run", "or-earliest", "again", "undo"}, (*dataCall).restoreMany},
@@ -130,7 +132,7 @@ func prepareData(c *call) action {
 	c.operand("ACTION", func(name string) error {
 		i := slices.IndexFunc(dataActions, func(a dataAction) bool { return a.name == name && (a.form == "" || d.asks(a.form)) })
 		if i < 0 {
-			return errors.New("must be list, show, export, verify, copy, sweep, retention, restore, import, edit, adopt or wake") // the value may be a URL
+			return errors.New("must be list, show, export, verify, copy, sweep, retention, compression, restore, import, edit, adopt or wake") // the value may be a URL
 		}
 		chosen = dataActions[i]
 		return nil
@@ -314,10 +316,15 @@ func keyCell(info durable.KeyInfo) string {
 	return nameCell(info.Key)
 }
 
-func keyTable(infos ...durable.KeyInfo) table {
+// keyTable has a column for the history if the store has ever had a retention.
+func keyTable(id durable.Identity, infos ...durable.KeyInfo) table {
 	t := table{heading: []string{"KEY", "BYTES", "RECORDS", "SINCE SNAPSHOT", "EPOCH"}}
+	if id.Retention != 0 {
+		t.heading = append(t.heading, "HISTORY BYTES")
+	}
 	for _, i := range infos {
-		t.rows = append(t.rows, []string{keyCell(i), fmt.Sprint(i.Bytes), fmt.Sprint(i.Seq), fmt.Sprint(i.Backlog), fmt.Sprint(i.Epoch)})
+		row := []string{keyCell(i), fmt.Sprint(i.Bytes), fmt.Sprint(i.Seq), fmt.Sprint(i.Backlog), fmt.Sprint(i.Epoch), fmt.Sprint(i.HistoryBytes)}
+		t.rows = append(t.rows, row[:len(t.heading)])
 	}
 	return t
 }
@@ -358,7 +365,7 @@ func (d *dataCall) finish(t tally, err error) error {
 }
 
 func (d *dataCall) list(ctx context.Context) error {
-	store, _, err := d.openUsed(ctx, *d.store)
+	store, id, err := d.openUsed(ctx, *d.store)
 	if err != nil {
 		return err
 	}
@@ -373,7 +380,7 @@ func (d *dataCall) list(ctx context.Context) error {
 	flush := func() error {
 		defer func() { page = nil }()
 		slices.SortFunc(page, func(a, b durable.KeyInfo) int { return cmp.Compare(a.Key, b.Key) })
-		return d.out.text(aligned.format(keyTable(page...)))
+		return d.out.text(aligned.format(keyTable(id, page...)))
 	}
 	err = store.List(ctx, func(info durable.KeyInfo) {
 		if d.count(&t, info); info.Err != nil || printErr != nil {
@@ -415,7 +422,7 @@ func (d *dataCall) show(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return show(d.out, keyTable(info), resultOf(info))
+	return show(d.out, keyTable(id, info), resultOf(info))
 }
 
 // visit runs an operation on a whole store, with progress, and prints its tally.

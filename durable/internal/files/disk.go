@@ -25,6 +25,7 @@ type Disk interface {
 	// Create writes a new file and syncs its content, but not its directory.
 	Create(path string, data []byte) error
 	Read(path string) ([]byte, error)
+	Size(path string) (int64, error)
 	List(path string) iter.Seq2[string, error]
 	Rename(from, to string) error
 	RemoveAll(path string) error
@@ -123,6 +124,14 @@ func (d *osDisk) List(path string) iter.Seq2[string, error] {
 			yield("", err)
 		}
 	}
+}
+
+func (d *osDisk) Size(path string) (int64, error) {
+	info, err := os.Lstat(path)
+	if err != nil {
+		return 0, err
+	}
+	return info.Size(), nil
 }
 
 func (d *osDisk) Rename(from, to string) error { return os.Rename(from, to) }

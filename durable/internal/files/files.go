@@ -127,6 +127,21 @@ func (d *Backend) List(ctx context.Context, id string) iter.Seq2[string, error] 
 	}
 }
 
+// Size returns the total size of an ID's objects.
+func (d *Backend) Size(ctx context.Context, id string) (total int64, err error) {
+	for name, err := range d.List(ctx, id) {
+		if err != nil {
+			return 0, err
+		}
+		size, err := d.disk.Size(filepath.Join(d.root, id[:2], id, name))
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return 0, err
+		}
+		total += size
+	}
+	return total, nil
+}
+
 func (d *Backend) IDs(ctx context.Context) iter.Seq2[string, error] {
 	return func(yield func(string, error) bool) {
 		for shard, err := range d.disk.List(d.root) {

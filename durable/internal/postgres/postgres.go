@@ -165,6 +165,12 @@ func (p *Backend) List(ctx context.Context, id string) iter.Seq2[string, error] 
 	return p.scan(ctx, p.sql.list, id)
 }
 
+// Size returns the total size of an ID's objects.
+func (p *Backend) Size(ctx context.Context, id string) (total int64, err error) {
+	err = p.query(ctx, p.sql.size, parameters{a: id}, func(rows *sql.Rows) error { return rows.Scan(&total) })
+	return total, err
+}
+
 func (p *Backend) IDs(ctx context.Context) iter.Seq2[string, error] {
 	return p.scan(ctx, p.sql.listIDs, "")
 }

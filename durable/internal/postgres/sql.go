@@ -56,7 +56,7 @@ func (s statement) arguments(p parameters) []any { return []any{s.tag, p.a, p.b,
 type statements struct {
 	createTables                                         string
 	heads, create, swap, put, get, delete, list, listIDs statement
-	confirm, findTables, putFenced                       statement
+	confirm, findTables, putFenced, size                 statement
 }
 
 // newStatements uses the search path if schema is empty.
@@ -101,6 +101,7 @@ func newStatements(schema string) statements {
 		get:     define(`SELECT data FROM tenure_objects WHERE id = $2::text AND name = $3::text AND {guard}`),
 		delete:  define(`DELETE FROM tenure_objects WHERE id = $2::text AND name = ANY (string_to_array($3::text, ',')) AND {guard} AND ` + syncCommit),
 		list:    define(`SELECT name FROM tenure_objects WHERE id = $2::text AND name > $3::text AND {guard} ORDER BY name LIMIT ` + fmt.Sprint(pageRows)),
+		size:    define(`SELECT coalesce(sum(octet_length(data)), 0) FROM tenure_objects WHERE id = $2::text AND {guard}`),
 		listIDs: define(`SELECT id FROM tenure_heads WHERE id > $3::text AND {guard} ORDER BY id LIMIT ` + fmt.Sprint(pageRows)),
 		// The row lock blocks no swap. It is logged, so the commit waits for the standby.
 		confirm: define(`SELECT FROM tenure_heads WHERE current_setting('synchronous_standby_names') <> '' AND {guard} AND ` + syncCommit + `
