@@ -176,6 +176,7 @@ func (l *Log) commit(number uint64, s segment, share *inflight.Share) error {
 	}
 	l.mu.Lock()
 	l.end = position{number + 1, s.lastSeq()}
+	l.replacedSince = min(cmp.Or(l.replacedSince, s.time), s.time)
 	l.reportBacklogLocked()
 	l.mu.Unlock()
 

@@ -122,11 +122,11 @@ func (k keyStore) archivePart(ctx context.Context, s snapshot, n uint64) error {
 // idleAt is the time at which the checkpoint began, if its Log had not appended anything.
 // Only such a checkpoint can change the state without a record, as an import does.
 func (l *Log) archiveFor(ctx context.Context, id identityRecord, h head, end position, s snapshot, first uint64, idleAt int64) (lineage, error) {
-	if !h.hasHistory() {
+	if !h.hasHistory() || l.compacting && id.Retention == RetentionOff {
 		return lineage{}, nil
 	}
 	next := lineage{Since: l.now().UnixNano(), Writer: s.epoch}
-	if id.Retention == RetentionOff {
+	if !id.records() {
 		return next, nil
 	}
 	if first < end.segment { // the snapshot may end inside this segment
@@ -148,6 +148,8 @@ func (l *Log) archiveFor(ctx context.Context, id identityRecord, h head, end pos
 	switch last := all[len(all)-1]; {
 	case last.lost:
 		next.Since = max(next.Since, last.time)
+	case l.compacting && last.time > next.Since+int64(maxClockLead):
+		next.Writer = last.Epoch // with its wrong time, the state before it would never expire
 	case idleAt != 0 && s.seq == end.seq:
 		next.Since = max(idleAt, last.time) // a slow clock must not backdate the state
 	default:

@@ -99,12 +99,16 @@ func (k keyStore) listPast(ctx context.Context, match func(pastObject) bool) (na
 	return names, nil
 }
 
-// deletePast deletes the indexes first, so that a chapter is either whole or absent.
 func (k keyStore) deletePast(ctx context.Context, unused func(pastObject) bool) error {
 	names, err := k.listPast(ctx, unused)
 	if err != nil {
 		return err
 	}
+	return k.deletePastNames(ctx, names)
+}
+
+// deletePastNames deletes the indexes first, so that a chapter is either whole or absent.
+func (k keyStore) deletePastNames(ctx context.Context, names []string) error {
 	isIndex := func(name string) bool { return strings.HasPrefix(name, atticPrefix+indexKind) }
 	indexes := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !isIndex(name) })
 	for _, group := range [][]string{indexes, slices.DeleteFunc(names, isIndex)} {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"example.com/tenure"
+	"example.com/tenure/durable/internal/contract"
 	"example.com/tenure/durable/internal/inflight"
 )
 
@@ -69,7 +70,7 @@ func (l *Log) checkpoint(ctx context.Context, seq uint64, state io.Reader) error
 func (l *Log) writeCheckpoint(ctx context.Context, seq uint64, state io.Reader) error {
 	l.mu.Lock()
 	h, end, idleAt := l.head, l.end, int64(0)
-	if l.timed && !l.appended {
+	if _, unchanged := state.(contract.Unchanged); l.timed && !l.appended && !unchanged {
 		idleAt = l.now().UnixNano()
 	}
 	l.mu.Unlock()
@@ -99,7 +100,7 @@ func (l *Log) writeCheckpoint(ctx context.Context, seq uint64, state io.Reader) 
 	var id identityRecord
 	if h.hasHistory() {
 		id, _ = l.parent.checkRecord(ctx) // without the settings, the history simply continues
-		h.compressed = h.compressed || id.compresses() && id.Retention != RetentionOff
+		h.compressed = h.compressed || id.compresses() && id.records()
 	}
 	l.unsettledSwap = true
 	names, err := l.confirmUpload(ctx, h, s)
@@ -117,6 +118,9 @@ func (l *Log) writeCheckpoint(ctx context.Context, seq uint64, state io.Reader) 
 	l.setHead(h, version)
 	l.unsettledParts = false
 	_ = l.store.deleteUnused(ctx, names, h.obsolete) // the next checkpoint or Sweep deletes whatever remains
+	if len(s.bases) > 0 && id.Retention > 0 {
+		l.dateBase(ctx, h)
+	}
 	return nil
 }
 
@@ -126,6 +130,9 @@ func (l *Log) setHead(h head, version string) {
 	defer l.mu.Unlock()
 	if h.snapshot.epoch != l.head.snapshot.epoch || h.snapshot.number != l.head.snapshot.number {
 		l.failedAt, l.checkpointErr = 0, nil
+		if len(h.snapshot.bases) == 0 {
+			l.replacedSince = h.replacedSince(l.end.segment > h.first)
+		}
 	}
 	l.head = h
 	l.reportBacklogLocked()

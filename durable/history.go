@@ -14,7 +14,8 @@ import (
 
 // Errors of a read at a [Point].
 var (
-	// ErrNoHistory means that the key records no history, or that the point is not in it.
+	// ErrNoHistory means that the key records no history, or that the point is not in it
+	// or has expired.
 	ErrNoHistory = errors.New("not in the key's history")
 	// ErrAmbiguous means that a write before the time was followed by one after it, according
 	// to the owners' clocks. A bookmark selects either state.
@@ -49,7 +50,11 @@ func (m moment) point() Point {
 func (s *Store) History(ctx context.Context, key string) iter.Seq2[Point, error] {
 	return func(yield func(Point, error) bool) {
 		var pending Point // a chapter usually begins with the state that ends the one before
+		var oldest moment
 		t, err := s.readTimeline(ctx, key)
+		if err == nil {
+			oldest, err = t.atCutoff(ctx)
+		}
 		if err == nil {
 			err = t.each(ctx, func(m moment) bool {
 				if m.lost {
@@ -57,7 +62,7 @@ func (s *Store) History(ctx context.Context, key string) iter.Seq2[Point, error]
 				}
 				later := pending
 				if pending = m.point(); later.Bookmark == "" || later.Bookmark == pending.Bookmark || yield(later, nil) {
-					return true
+					return oldest.chapter == nil || pending != oldest.point()
 				}
 				pending = Point{}
 				return false
@@ -136,6 +141,9 @@ func (s *Store) find(ctx context.Context, key string, at Point) (m moment, err e
 		what = at.Time.UTC().Format(time.RFC3339Nano)
 		m, err = t.atTime(ctx, int64(at.Time.Sub(time.Unix(0, 0)))) // unlike UnixNano, it does not overflow
 	}
+	if err == nil {
+		m, err = t.unlessExpired(ctx, m)
+	}
 	switch h := t.live.head; {
 	case err != nil:
 	case m.chapter == nil:
@@ -154,6 +162,7 @@ func (s *Store) find(ctx context.Context, key string, at Point) (m moment, err e
 // A timeline is a key's history, as of one reading of its live log.
 type timeline struct {
 	search
+	expiry
 	live *chapter
 	end  uint64 // the number after the live log's last segment
 }
@@ -166,7 +175,7 @@ func (s *Store) readTimeline(ctx context.Context, key string) (*timeline, error)
 	if err != nil {
 		return nil, err
 	}
-	t := &timeline{search: search{keyStore: s.at(keyID(key))}}
+	t := &timeline{search: search{keyStore: s.at(keyID(key))}, expiry: s.expiry(id)}
 	r := &reading{keyStore: t.keyStore, partial: id.Unfinished}
 	for range readStarts {
 		switch err := r.locate(ctx); {
@@ -226,6 +235,7 @@ func (t *timeline) atBookmark(ctx context.Context, b bookmark) (found moment, er
 }
 
 // atTime returns the last moment that is not after the time, provided that no earlier one is.
+// An earlier moment from the future is ignored, because its clock was evidently wrong.
 func (t *timeline) atTime(ctx context.Context, time int64) (found moment, err error) {
 	var ambiguous error
 	t.wanted = func(s span) bool {
@@ -234,7 +244,7 @@ func (t *timeline) atTime(ctx context.Context, time int64) (found moment, err er
 	err = t.each(ctx, func(m moment) bool {
 		if found.chapter == nil && m.time <= time {
 			found = m
-		} else if found.chapter != nil && m.time > time {
+		} else if found.chapter != nil && m.time > time && m.time <= t.horizon {
 			ambiguous = fmt.Errorf("%w: bookmark %s follows %s, but has an earlier time; choose a bookmark", ErrAmbiguous, found, m)
 		}
 		return ambiguous == nil
@@ -247,6 +257,11 @@ func (t *timeline) atTime(ctx context.Context, time int64) (found moment, err er
 
 // earliest relies on Sweep, which deletes a chapter only together with all earlier ones.
 func (t *timeline) earliest(ctx context.Context) (Point, error) {
+	if oldest, err := t.atCutoff(ctx); err != nil {
+		return Point{}, err
+	} else if oldest.chapter != nil {
+		return oldest.point(), nil
+	}
 	c := t.live
 	for n := 0; n < len(c.earlier); n++ {
 		older, err := t.readChapter(ctx, c.earlier[n].Newest)

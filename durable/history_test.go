@@ -299,11 +299,14 @@ func TestSweepExpiresAndEraseDeletesHistory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, b := t.Context(), memory()
 		store, _ := chronicle(t, b)
-		for cutoff, earliest := range []int{0, 0, 2, 2, 4, 4, 6, 6} {
-			time.Sleep(time.Until(second(float64(cutoff)).Time.Add(retention)))
+		for cutoff, chapters := range []int{3, 3, 2, 2, 1, 1, 0, 0} {
+			sleepUntilCutoff(float64(cutoff))
 			must(t, errors.Join(store.Sweep(ctx), store.Verify(ctx, nil)))
-			wantAt(t, store, second(float64(earliest)), letters(earliest))
-			wantError(t, errorOf(exportAt(t, store, second(float64(earliest)-0.1))), durable.ErrNoHistory)
+			wantAt(t, store, second(float64(cutoff)), letters(cutoff))
+			wantError(t, errorOf(exportAt(t, store, second(float64(cutoff)-0.1))), durable.ErrNoHistory)
+			if left := atticObjects(t, b); strings.Count(fmt.Sprint(left), "index") != chapters {
+				t.Errorf("at cutoff %d the history has %v, want %d chapters", cutoff, left, chapters)
+			}
 		}
 		if left := atticObjects(t, b); len(left) > 0 {
 			t.Errorf("%v have not expired", left)
@@ -501,7 +504,8 @@ func TestRestoreAtRefusesForgottenData(t *testing.T) {
 func TestFindingAPointReadsFewChapters(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const chapters = 256
-		b := retaining(t, memory())
+		b := memory()
+		must(t, durable.New(b).SetRetention(t.Context(), nil, "", time.Hour))
 		log, state := open(t, b, 1)
 		for n := range uint64(chapters) {
 			time.Sleep(time.Second)

@@ -43,10 +43,10 @@ type past struct {
 	objects map[string]map[string][]byte
 	count   map[string]int
 
-	clock, cutoff int64
-	seal, tail    uint64
-	timeline      []*moment
-	skewed        bool
+	clock      int64
+	seal, tail uint64
+	timeline   []*moment
+	skewed     bool
 }
 
 // An actor is one process. It can pause or fail at one call of each operation.
@@ -236,20 +236,22 @@ func (p *past) note(what string) { p.mu.Lock(); p.count[what]++; p.mu.Unlock() }
 func (a *actor) check(time int64) (scenario.State, bool) {
 	var got scenario.State
 	_, err := a.store.ExportAt(a.t.Context(), "k", durable.Point{Time: tick(time)}, got.Options())
-	want := a.at(time)
+	want, cutoff := a.at(time), a.lastNow-retained
 	switch {
+	case err == nil && !a.skewed && time < cutoff && want != a.at(cutoff):
+		a.t.Errorf("at %d (cutoff %d): exported the expired state %v", time, cutoff, got)
 	case err == nil && want != nil && slices.Equal(got, want.state):
 		want.exported = true
 		a.note("exports")
 	case errors.Is(err, durable.ErrNotFound) && a.tail == 0:
-	case errors.Is(err, durable.ErrNoHistory) && (want == nil || time < a.cutoff):
+	case errors.Is(err, durable.ErrNoHistory) && (want == nil || time < cutoff && (a.skewed || want != a.at(cutoff))):
 		a.note("expired")
 	case errors.Is(err, durable.ErrUndecided) && a.seal > a.tail:
 		a.note("undecided")
 	case errors.Is(err, durable.ErrAmbiguous) && a.skewed:
 		a.note("ambiguous")
 	default:
-		a.t.Errorf("at %d (cutoff %d): got %v, %v, want %+v", time, a.cutoff, got, err, want)
+		a.t.Errorf("at %d (cutoff %d): got %v, %v, want %+v", time, cutoff, got, err, want)
 	}
 	return got, err == nil
 }
@@ -330,10 +332,7 @@ func runHistory(t *testing.T, seed uint64, count map[string]int) {
 		}
 		return a
 	}
-	sweep := func(a *actor) error {
-		defer func() { p.cutoff = max(p.cutoff, a.lastNow-retained) }()
-		return a.store.Sweep(ctx)
-	}
+	sweep := func(a *actor) error { return a.store.Sweep(ctx) }
 	must(t, spawn().store.SetRetention(ctx, nil, "", retained))
 	must(t, spawn().store.SetCompression(ctx, nil, "", seed%3 == 1))
 
@@ -407,7 +406,7 @@ func runHistory(t *testing.T, seed uint64, count map[string]int) {
 					undo = append(undo, func(b *actor) {
 						var got scenario.State
 						_, err := b.store.ExportAt(ctx, "k", durable.Point{Bookmark: info.Undo}, got.Options())
-						if since > p.cutoff && len(p.timeline) > 0 && p.timeline[0] == first && !errors.Is(err, durable.ErrUndecided) {
+						if since > b.lastNow-retained && len(p.timeline) > 0 && p.timeline[0] == first && !errors.Is(err, durable.ErrUndecided) {
 							if p.note("undos"); err != nil || !slices.Equal(got, want) {
 								t.Errorf("undo gave %v, %v, want %v", got, err, want)
 							}
@@ -418,7 +417,6 @@ func runHistory(t *testing.T, seed uint64, count map[string]int) {
 		case n < 69:
 			a := spawn()
 			start(a, 16, func() { p.note(fmt.Sprint("sweep ok=", sweep(a) == nil)) })
-			p.cutoff = max(p.cutoff, a.lastNow-retained)
 		case n < 70 && r.IntN(3) == 0:
 			a := spawn()
 			lease := scenario.Lease(t, a.epoch)
@@ -458,6 +456,7 @@ func runHistory(t *testing.T, seed uint64, count map[string]int) {
 		a.check(m.time - 1)
 	}
 	must(t, a.store.Verify(ctx, nil))
+	a.store.SetClock(func() time.Time { return tick(p.clock) }) // so that no listed state expires
 	var oldest durable.Point
 	for point, err := range a.store.History(ctx, "k") {
 		must(t, err)

@@ -83,6 +83,7 @@ func (s *Store) checkRecord(ctx context.Context) (identityRecord, error) {
 	case pinned == nil && id.ID != "":
 		s.pinned.CompareAndSwap(nil, &id.ID)
 	}
+	s.retention.Store(int64(id.Retention))
 	return id, nil
 }
 

@@ -30,9 +30,10 @@ type Log struct {
 	options Options
 	checks  batch.Batcher[struct{}] // of the seal
 
-	now   func() time.Time
-	timed bool   // the key records history
-	gap   uint64 // the number after the last segment that Open found missing, or 0
+	now        func() time.Time
+	timed      bool   // the key records history
+	compacting bool   // the Log belongs to Store.Compact, and appends nothing
+	gap        uint64 // the number after the last segment that Open found missing, or 0
 
 	stateMu sync.RWMutex // guards the caller's state and applied; taken before mu
 	applied uint64       // the last record passed to Apply
@@ -50,6 +51,8 @@ type Log struct {
 	appended bool     // Append has been called
 	closed   bool
 	failure  error // matches ErrBroken
+
+	replacedSince int64 // see head.replacedSince
 
 	queue       list.List // of *pendingAppend, oldest first
 	queuedBytes int       // of their records

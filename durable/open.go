@@ -110,6 +110,7 @@ func (l *Log) open(ctx context.Context, c *claim) error {
 		l.stats.noteRollback(l.key)
 	}
 	l.applied = l.end.seq
+	l.replacedSince = l.head.replacedSince(l.end.segment > l.head.first)
 	// Closing the old tail excludes whatever its writer uploads from now on.
 	l.head = l.head.withNewTail(l.end.segment)
 	l.version, err = l.store.swapHead(ctx, l.version, l.head)

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 	"time"
 
@@ -13,13 +12,14 @@ import (
 	"example.com/tenure/internal/fleet/keys"
 )
 
-// RetentionOff is the retention that ends the recording of history, and lets [Store.Sweep]
-// delete all of it.
+// RetentionOff is the retention with which all history has expired. The next [Store.Sweep]
+// deletes it and ends the recording.
 const RetentionOff time.Duration = -1
 
 // SetRetention sets how long the replaced states of every key stay recoverable: see
-// [Store.History]. A key records history from its next Open. [Store.Sweep] deletes what
-// has expired, and [Store.Erase] deletes a key's history immediately.
+// [Store.History]. A key records history from its next Open. A state that has expired
+// cannot be read, and [Store.Compact] and [Store.Sweep] delete it. [Store.Erase] deletes a
+// key's history immediately.
 //
 // Version 0.3.0 cannot open a key that records history, so SetRetention fails while such a
 // replica is a member of the fleet. cluster can be nil if the store is bound to no fleet.
@@ -38,19 +38,10 @@ func (s *Store) setRetention(ctx context.Context, b binding, d time.Duration) er
 	if d > 0 {
 		needed = historySupport
 	}
-	return b.change(ctx, needed, func(id *identityRecord) { id.Retention = d })
-}
-
-// cutoff returns the time up to which history has expired. A retention that is not set expires
-// nothing, because the Adopt of 0.3.0 drops the setting.
-func (s *Store) cutoff(id Identity) int64 {
-	switch id.Retention {
-	case 0:
-		return math.MinInt64
-	case RetentionOff:
-		return math.MaxInt64
-	}
-	return s.now().UnixNano() - int64(id.Retention)
+	return b.change(ctx, needed, func(id *identityRecord) {
+		id.Unswept = d == RetentionOff && (id.Retention > 0 || id.Unswept)
+		id.Retention = d
+	})
 }
 
 // retained passes the live log and then each chapter that has not expired to f, newest
@@ -58,7 +49,7 @@ func (s *Store) cutoff(id Identity) int64 {
 //
 // A chapter expires only together with all earlier ones, so that one slow clock cannot cut
 // them off. It is needed until the next log's start has expired too.
-func (k keyStore) retained(ctx context.Context, h head, cutoff int64, f func(*chapter) error) (unread upload, err error) {
+func (k keyStore) retained(ctx context.Context, h head, e expiry, f func(*chapter) error) (unread upload, err error) {
 	for c := liveChapter(h); ; {
 		id, spans := c.head.lineage.Past, c.earlier
 		if err := f(c); err != nil || id == (upload{}) {
@@ -68,7 +59,7 @@ func (k keyStore) retained(ctx context.Context, h head, cutoff int64, f func(*ch
 		if err == nil && older != nil {
 			spans = older.spans()
 		}
-		expired := c.head.lineage.Since <= cutoff && !slices.ContainsFunc(spans, func(s span) bool { return s.MaxTime > cutoff })
+		expired := c.head.lineage.Since <= e.cutoff && !slices.ContainsFunc(spans, func(s span) bool { return e.isRecent(s.MaxTime) })
 		switch {
 		case expired && (err == nil || errors.Is(err, ErrDamaged)):
 			return upload{}, nil
@@ -79,8 +70,14 @@ func (k keyStore) retained(ctx context.Context, h head, cutoff int64, f func(*ch
 	}
 }
 
-// sweepHistory deletes what has expired, and the chapters that no head can name.
-func (k keyStore) sweepHistory(ctx context.Context, cutoff int64) error {
+// sweepHistory deletes what has expired, and the chapters that no head can name. It reads
+// the retention after the listing, so a paused sweep deletes nothing that was written under a
+// later one.
+func (s *Store) sweepHistory(ctx context.Context, k keyStore) error {
+	names, err := k.listPast(ctx, func(pastObject) bool { return true })
+	if err != nil {
+		return err
+	}
 	h, _, err := k.readHead(ctx)
 	switch {
 	case err != nil || h.lost():
@@ -88,20 +85,26 @@ func (k keyStore) sweepHistory(ctx context.Context, cutoff int64) error {
 	case h.empty():
 		return k.eraseHistory(ctx, h.seal)
 	}
+	id, err := s.checkIdentity(ctx)
+	if err != nil {
+		return err
+	}
 	kept, oldest := make(map[upload]bool), h
-	unread, err := k.retained(ctx, h, cutoff, func(c *chapter) error {
+	unread, err := k.retained(ctx, h, s.expiry(id), func(c *chapter) error {
 		kept[c.id], oldest = true, c.head
 		return nil
 	})
 	if err != nil && !errors.Is(err, ErrDamaged) {
 		return err
 	}
-	return cmp.Or(err, k.deletePast(ctx, func(p pastObject) bool {
+	unused := slices.DeleteFunc(names, func(name string) bool {
+		p, _ := parsePast(name)
 		if p.kind == partKind {
-			return unread == upload{} && p.compare(oldest.firstUpload()) < 0
+			return unread != upload{} || p.compare(oldest.firstUpload()) >= 0
 		}
-		return !kept[p.upload] && h.decided(p.upload) && p.compare(unread) > 0
-	}))
+		return kept[p.upload] || !h.decided(p.upload) || p.compare(unread) <= 0
+	})
+	return cmp.Or(err, k.deletePastNames(ctx, unused))
 }
 
 // decided reports whether no later head can add a chapter to the history.
@@ -124,7 +127,7 @@ func (s *Store) verifyHistory(ctx context.Context, k keyStore) (err error) {
 		id, idErr := s.checkIdentity(ctx)
 		h, _, headErr := k.readHead(ctx)
 		if err = cmp.Or(idErr, headErr); err == nil {
-			err = k.verifyChapters(ctx, h, s.cutoff(id))
+			err = k.verifyChapters(ctx, h, s.expiry(id))
 		}
 		if !errors.Is(err, ErrDamaged) {
 			return err
@@ -133,9 +136,9 @@ func (s *Store) verifyHistory(ctx context.Context, k keyStore) (err error) {
 	return fmt.Errorf("the log is intact, but some earlier states cannot be restored: %w", err)
 }
 
-func (k keyStore) verifyChapters(ctx context.Context, h head, cutoff int64) error {
+func (k keyStore) verifyChapters(ctx context.Context, h head, e expiry) error {
 	seen := make(map[object]bool)
-	unread, err := k.retained(ctx, h, cutoff, func(c *chapter) (err error) {
+	unread, err := k.retained(ctx, h, e, func(c *chapter) (err error) {
 		past := k.withPast(c)
 		for n := uint64(0); n < c.head.snapshot.parts && err == nil; n++ {
 			o := c.head.snapshot.part(n)

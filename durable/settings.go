@@ -23,6 +23,7 @@ type Settings struct {
 // storedSettings are the part of an identity record that 0.4.0 does not know.
 type storedSettings struct {
 	Compression *bool `json:"compression,omitempty"` // nil until it is chosen
+	Unswept     bool  `json:"unswept,omitempty"`     // no sweep has begun since the retention was turned off
 }
 
 func (s storedSettings) compresses() bool { return s.Compression != nil && *s.Compression }

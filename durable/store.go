@@ -22,10 +22,11 @@ import (
 // A Store limits the memory of all its logs' transfers together, so a process should
 // have one Store for each backend.
 type Store struct {
-	backend *retryingBackend
-	buffers *buffers
-	pinned  atomic.Pointer[string]   // the identity, once this Store has seen it
-	marks   atomic.Pointer[[]string] // the cluster's, at the last Bind
+	backend   *retryingBackend
+	buffers   *buffers
+	pinned    atomic.Pointer[string]   // the identity, once this Store has seen it
+	marks     atomic.Pointer[[]string] // the cluster's, at the last Bind
+	retention atomic.Int64             // at the last read of the identity
 	*callbacks
 }
 

@@ -39,7 +39,7 @@ type sweepRecord struct {
 //
 // It reads the head of every key that has a log, so run it about daily, on one replica.
 func (s *Store) Sweep(ctx context.Context) error {
-	id, err := s.checkIdentity(ctx)
+	id, err := s.checkRecord(ctx)
 	if err != nil {
 		return fmt.Errorf("durable: sweep: %w", err)
 	}
@@ -47,7 +47,12 @@ func (s *Store) Sweep(ctx context.Context) error {
 		failed       failures
 		historyBytes atomic.Int64
 	)
-	for keyErr, err := range s.sweepKeys(ctx, id, &historyBytes) {
+	if id.Unswept {
+		if err := s.stopRecording(ctx); !contract.IsFull(err) {
+			failed.add(err)
+		}
+	}
+	for keyErr, err := range s.sweepKeys(ctx, id.Identity, &historyBytes) {
 		if err != nil {
 			return fmt.Errorf("durable: sweep: %w", err)
 		}
@@ -55,8 +60,7 @@ func (s *Store) Sweep(ctx context.Context) error {
 			failed.add(keyErr)
 		}
 	}
-	failed.add(s.sweepJournal(ctx, s.cutoff(id)))
-	if err := s.recordSweep(ctx, historyBytes.Load()); err != nil && !contract.IsFull(err) {
+	if err := s.finishSweep(ctx, historyBytes.Load()); err != nil && !contract.IsFull(err) {
 		return errors.Join(failed.err("sweep"), fmt.Errorf("durable: sweep: %w", err))
 	}
 	return failed.err("sweep")
@@ -74,10 +78,16 @@ func (s *Store) LastSweep(ctx context.Context) (time.Time, error) {
 	return r.Finished, nil
 }
 
-func (s *Store) recordSweep(ctx context.Context, historyBytes int64) error {
-	if id, err := s.checkIdentity(ctx); err != nil || id.ID == "" {
+func (s *Store) finishSweep(ctx context.Context, historyBytes int64) error {
+	id, err := s.checkIdentity(ctx) // the retention may have changed since the start
+	if err != nil || id.ID == "" {
 		return err
 	}
+	journalErr := s.sweepJournal(ctx, s.expiry(id).cutoff)
+	return cmp.Or(journalErr, s.recordSweep(ctx, historyBytes))
+}
+
+func (s *Store) recordSweep(ctx context.Context, historyBytes int64) error {
 	if err := resetIfDamaged[sweepRecord](ctx, s.at(sweepID)); err != nil {
 		return err
 	}
@@ -101,7 +111,7 @@ func (s *Store) sweepKeys(ctx context.Context, id Identity, historyBytes *atomic
 		if _, swept := attics.LoadOrStore(k.id, true); swept {
 			return nil
 		}
-		err := k.attic().sweepHistory(ctx, s.cutoff(id))
+		err := s.sweepHistory(ctx, k.attic())
 		bytes, sizeErr := s.historyBytes(ctx, k.attic())
 		historyBytes.Add(bytes)
 		return cmp.Or(err, sizeErr)

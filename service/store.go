@@ -89,5 +89,9 @@ func (s sweeper) sweep(ctx context.Context) error {
 	if wait, err := s.untilDue(locked); err != nil || wait > 0 { // another replica has just finished
 		return err
 	}
+	cluster, _ := s.holder.Store.(durable.Cluster) // Compact refuses nil
+	if err := s.store.Compact(locked, cluster); err != nil && locked.Err() == nil {
+		s.holder.Logger.Warn("cannot compact sleeping tenants; their expired data remains", "error", err)
+	}
 	return s.store.Sweep(locked)
 }

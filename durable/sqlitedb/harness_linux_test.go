@@ -38,6 +38,7 @@ type world struct {
 	t       *testing.T
 	backend *memory
 	epoch   uint64
+	acquire func() *holder.Lease // if set, it provides the leases
 }
 
 // inWorld runs a test in virtual time.
@@ -46,6 +47,9 @@ func inWorld(t *testing.T, test func(*testing.T, *world)) {
 }
 
 func (w *world) lease() *holder.Lease {
+	if w.acquire != nil {
+		return w.acquire()
+	}
 	w.epoch++
 	return scenario.Lease(w.t, w.epoch)
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"example.com/tenure/durable"
+	"example.com/tenure/durable/internal/contract"
 )
 
 const (
@@ -29,6 +30,10 @@ const (
 	historyLayers     = 32
 	historyLayerBytes = 512 << 10
 
+	// A full snapshot is also due when the log has held an expired state for overduePerMiB per MiB
+	// of the database. This limits the uploads that a short retention causes.
+	overduePerMiB = time.Minute
+
 	snapshotRecordBytes = 64 << 10 // each upload and each download buffers one record
 	closeWaitBytes      = 16 << 20 // Close abandons an upload that has more left
 )
@@ -41,6 +46,7 @@ type snapshot struct {
 	table   pageTable // a copy
 	changed []uint32  // the pages that the stored snapshot lacks
 	read    func(number uint32, page []byte) error
+	overdue bool // it must replace the stored snapshot
 
 	abandoned atomic.Bool
 	done      chan struct{} // closed once table.stored and err are final
@@ -51,7 +57,11 @@ func (s *shipper) snapshotDue() bool {
 	size, stored := s.image.size(), s.image.stored
 	return s.snapshot == nil && time.Now().After(s.retryAfter) &&
 		(s.log.Backlog() >= snapshotRecords+uint64(size>>20) || stored.LogBytes >= max(size, snapshotLogBytes) ||
-			stored.SnapshotBytes > 2*size+shrunkBytes || s.log.Tenures() >= snapshotTenures || s.log.HasGap())
+			stored.SnapshotBytes > 2*size+shrunkBytes || s.log.Tenures() >= snapshotTenures || s.log.HasGap() || s.overdue())
+}
+
+func (s *shipper) overdue() bool {
+	return s.log.Overdue() > time.Duration(s.image.size()>>10)*overduePerMiB>>10
 }
 
 // newSnapshot captures the state at the end of the log.
@@ -59,7 +69,7 @@ func (s *shipper) newSnapshot(read func(uint32, []byte) error) *snapshot {
 	m := s.image
 	table := pageTable{pageSize: m.pageSize, sums: slices.Clone(m.sums), base: m.base, stored: m.stored}
 	defer clear(m.dirty)
-	return &snapshot{seq: s.log.Position().Seq, table: table, changed: m.dirtyPages(), read: read, done: make(chan struct{})}
+	return &snapshot{seq: s.log.Position().Seq, table: table, changed: m.dirtyPages(), read: read, overdue: s.overdue(), done: make(chan struct{})}
 }
 
 // beginSnapshot starts an upload in the background. The follower must be frozen, and
@@ -135,19 +145,27 @@ func (p *snapshot) upload(ctx context.Context, log *durable.Log) {
 	}
 	layerFits := stored.Layers<<20 < size
 	if log.HasHistory() {
-		layerFits = stored.Layers < historyLayers+size/historyLayerBytes
+		layerFits = !p.overdue && stored.Layers < historyLayers+size/historyLayerBytes
 	}
 	if added := int64(len(p.changed)) * int64(p.table.pageSize); extends && stored.SnapshotBytes+added < 2*size && layerFits {
 		if p.err = log.Extend(ctx, p.seq, p.layer(p.changed)); !errors.Is(p.err, durable.ErrCheckpointRequired) && !errors.Is(p.err, durable.ErrDamaged) {
 			return
 		}
 	}
+	stored.SnapshotBytes, stored.Layers = 0, 0
+	state := p.allPages()
+	if p.overdue {
+		state = contract.Unchanged{Reader: state}
+	}
+	p.err = log.Checkpoint(ctx, p.seq, state)
+}
+
+func (p *snapshot) allPages() io.Reader {
 	all := make([]uint32, len(p.table.sums))
 	for i := range all {
 		all[i] = uint32(i + 1)
 	}
-	stored.SnapshotBytes, stored.Layers = 0, 0
-	p.err = log.Checkpoint(ctx, p.seq, p.layer(all))
+	return p.layer(all)
 }
 
 func (p *snapshot) layer(numbers []uint32) io.Reader {

@@ -24,7 +24,7 @@ var dataVerb = verb{
 	summary: "list, export, verify, copy, restore or edit the tenant data in a store",
 	help: `
 A STORE is a directory, postgres://USER@HOST/DATABASE or s3://BUCKET/PREFIX.
-URLs need a released binary. The first seven actions do not contact the cluster.
+URLs need a released binary. The first six actions do not contact the cluster.
 
   list                      each key's size, records, epoch, and size of its history
   show [KEY]                the same for one key; without KEY, the store's identity

@@ -7,9 +7,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -19,25 +17,23 @@ import (
 	"example.com/tenure/internal/fleet/keyspace"
 	"example.com/tenure/internal/fleet/operate"
 	fleetstate "example.com/tenure/internal/fleet/state"
+	"example.com/tenure/internal/input"
 )
 
 const day = 24 * time.Hour
 
-var daysPattern = regexp.MustCompile(`^(\d{1,4}) ?(?:d|days?|(w|weeks?))$`)
-
-func parseRetention(text string) (time.Duration, error) {
+// parsePeriod returns [durable.RetentionOff] for "off".
+func (d *dataCall) parsePeriod(field, text string) (time.Duration, error) {
 	text = strings.TrimSpace(text)
-	period, _ := time.ParseDuration(text) // 0 is refused
-	if m := daysPattern.FindStringSubmatch(text); m != nil {
-		days, _ := strconv.Atoi(m[1]) // the pattern has checked it
-		if period = time.Duration(days) * day; m[2] != "" {
-			period *= 7
-		}
-	}
 	if strings.EqualFold(text, "off") {
 		return durable.RetentionOff, nil
-	} else if period <= 0 {
-		return 0, invalid("retention", fmt.Sprintf("%.20q", text), "off, or a period such as 30d, 2w or 12h")
+	}
+	period, ok := input.Period(text)
+	if !ok {
+		return 0, d.refuse("PERIOD", invalid(field, fmt.Sprintf("%.20q", text), "off, or a period such as 30d, 2w or 12h"))
+	}
+	if warning := input.PeriodWarning(text); warning != "" {
+		d.warn(warning)
 	}
 	return period, nil
 }
@@ -54,8 +50,8 @@ func describeRetention(period time.Duration) string {
 func (d *dataCall) retention(ctx context.Context) (err error) {
 	var period time.Duration
 	if len(d.args) > 0 {
-		if period, err = parseRetention(d.args[0]); err != nil {
-			return d.refuse("PERIOD", err)
+		if period, err = d.parsePeriod("retention", d.args[0]); err != nil {
+			return err
 		}
 	}
 	store, id, err := d.openUsed(ctx, *d.store)
@@ -93,11 +89,28 @@ func (d *dataCall) sweep(ctx context.Context) error {
 		return err
 	}
 	_, stop := d.startProgress("sweeping")
+	compactErr := d.compact(ctx, store, id)
 	err = store.Sweep(ctx)
-	if stop(); err != nil {
+	stop()
+	if err != nil {
 		return err
 	}
+	if compactErr != nil {
+		d.warn(fmt.Sprintf("sleeping tenants keep expired data in their logs until a sweep can compact them, which needs the cluster (--addr): %v", compactErr))
+	}
 	return d.did(id, "deleted the expired history and the leftover objects")
+}
+
+func (d *dataCall) compact(ctx context.Context, store *durable.Store, id durable.Identity) error {
+	if id.Retention == 0 || id.Copy {
+		return nil
+	}
+	conn, err := d.where.dial()
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	return store.Compact(ctx, fleetCluster{conn, *d.where.timeout})
 }
 
 // startHistories makes every tenant's history begin now, and not at its next Open. If the

@@ -5,6 +5,7 @@ package contract
 import (
 	"context"
 	"errors"
+	"io"
 	"strings"
 	"syscall"
 	"time"
@@ -39,6 +40,10 @@ func Sleep(ctx context.Context, d time.Duration) error {
 		return ctx.Err()
 	}
 }
+
+// Unchanged marks a snapshot that has exactly the state of the records that it replaces. The
+// state then keeps its bookmark and its time, even in a tenure that has appended nothing.
+type Unchanged struct{ io.Reader }
 
 type retryKey struct{}
 
