@@ -17,6 +17,7 @@ import (
 
 	"example.com/tenure/auth"
 	"example.com/tenure/internal/httpapi"
+	"example.com/tenure/internal/lossy"
 	"example.com/tenure/internal/owners"
 )
 
@@ -40,11 +41,16 @@ func Main(secure ...*auth.TLS) {
 	}
 	p, err := start()
 	if err != nil {
-		fmt.Fprintf(os.Stderr, "last will: unavailable, so leases must expire after a crash: %v\n", err)
+		fmt.Fprintf(stderr, "last will: unavailable, so leases must expire after a crash: %v\n", err)
 		return
 	}
-	os.Exit(p.outlive(secure))
+	code := p.outlive(secure)
+	stderr.Flush()
+	os.Exit(code)
 }
+
+// stderr keeps a pipe that nobody reads from delaying a release or the parent's exit.
+var stderr = lossy.NewWriter(os.Stderr)
 
 // endTime is what the service has to end when its parent was killed.
 const endTime = 10 * time.Second
@@ -169,8 +175,9 @@ func (p *parent) outlive(secure []*auth.TLS) (code int) {
 		close(known)
 	}()
 	code, gone := p.await()
+	signal.Ignore(unix.SIGPIPE) // the reader of standard error may have ended with the service
 	if !gone {
-		fmt.Fprintln(os.Stderr, "last will: the service exited but a child is still running: its leases are not released and will expire")
+		fmt.Fprintln(stderr, "last will: the service exited but a child is still running: its leases are not released and will expire")
 		return code
 	}
 	<-known // all ends of the socket are closed
@@ -189,10 +196,10 @@ func (p *parent) outlive(secure []*auth.TLS) (code int) {
 			var released int
 			released, err = owners.Release(ctx, httpapi.Store{Client: client}, slices.Sorted(maps.Keys(holders)))
 			client.Close()
-			fmt.Fprintf(os.Stderr, "last will: the service ended with %d: released %d of its leases\n", code, released)
+			fmt.Fprintf(stderr, "last will: the service ended with %d: released %d of its leases\n", code, released)
 		}
 		if err != nil {
-			fmt.Fprintf(os.Stderr, "last will: cannot release the service's leases, so they will expire: %v\n", err)
+			fmt.Fprintf(stderr, "last will: cannot release the service's leases, so they will expire: %v\n", err)
 		}
 	}
 	return code

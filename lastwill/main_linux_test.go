@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"os/signal"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -151,6 +152,9 @@ func startService(t *testing.T, where string, options ...string) *running {
 	t.Helper()
 	cmd := exec.Command("/proc/self/exe", append([]string{"service", where}, options...)...)
 	cmd.Stderr = os.Stderr
+	if slices.Contains(options, "unread-stderr") {
+		cmd.Stderr = fullPipe(t)
+	}
 	out, in, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)
@@ -221,6 +225,7 @@ func TestStories(t *testing.T) {
 		"signals and exit code":  signalsAndExitCode,
 		"release given up":       releaseGivenUp,
 		"killed parent":          killedParent,
+		"unread standard error":  unreadStderr,
 		"same folder":            sameFolder,
 		"process one":            processOne,
 	} {
@@ -252,6 +257,34 @@ func killedService(t *testing.T) {
 	}
 	if left := held(t, n); left != 1 {
 		t.Errorf("%d leases are held, want that of the next owner", left)
+	}
+}
+
+// fullPipe returns a pipe to which every write blocks.
+func fullPipe(t *testing.T) *os.File {
+	r, w, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = errors.Join(r.Close(), w.Close()) })
+	size, err := unix.FcntlInt(w.Fd(), unix.F_GETPIPE_SZ, 0)
+	if err == nil {
+		_, err = w.Write(make([]byte, size))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return w
+}
+
+// The parent exits although it cannot report the release, so that the service is restarted.
+func unreadStderr(t *testing.T) {
+	n := startNode(t)
+	s := startService(t, n.Addr(), "unread-stderr")
+	s.signal(s.child, unix.SIGKILL)
+	s.ends(128 + int(unix.SIGKILL))
+	if left := held(t, n); left != 0 {
+		t.Errorf("%d leases are held", left)
 	}
 }
 

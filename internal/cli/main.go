@@ -75,6 +75,7 @@ func (c *call) setenv(name, value string) {
 // the user when it returns; [exitCode] turns it into the exit code.
 func exec(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer, env []string) error {
 	c := &call{stdin: stdin, stdout: stdout, stderr: stderr, env: env, out: &output{stdout: stdout, stderr: stderr}}
+	defer c.out.flush()
 	if len(args) == 0 {
 		return c.out.fail(&usageError{text: "no command given\n\n" + overview()})
 	}
@@ -83,6 +84,7 @@ func exec(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io
 	name, args := args[0], args[1:]
 	switch name {
 	case supervise.Verb:
+		c.out.detach()
 		return c.out.fail(runSupervisor(args, env))
 	case completeCommand:
 		return c.out.text(strings.Join(append(complete(args), ""), "\n"))
@@ -111,6 +113,9 @@ func (c *call) do(ctx context.Context, v verb, args []string) error {
 	c.warnOfNearMisses()
 	if err != nil {
 		return err
+	}
+	if v.name == "run" || v.name == "host" || v.name == "serve" {
+		c.out.detach()
 	}
 	return act(ctx)
 }

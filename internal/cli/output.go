@@ -31,6 +31,7 @@ import (
 	"example.com/tenure"
 	"example.com/tenure/internal/httpapi"
 	"example.com/tenure/internal/input"
+	"example.com/tenure/internal/lossy"
 )
 
 // Formats of the output.
@@ -47,6 +48,23 @@ type output struct {
 	format *string // nil before the flags were declared
 
 	secrets []string // that no message may contain
+
+	queues []*lossy.Writer // set by detach
+}
+
+// detach makes messages stop waiting for their reader. A command that holds leases or runs
+// a node must keep working, and must exit, although its output is a pipe that nobody reads.
+func (o *output) detach() {
+	o.queues = []*lossy.Writer{lossy.NewWriter(o.stdout), lossy.NewWriter(o.stderr)}
+	o.stdout = o.queues[0]
+	o.stderr = o.queues[1]
+}
+
+// flush gives the messages of a detached output a limited time to be written.
+func (o *output) flush() {
+	for _, queue := range o.queues {
+		queue.Flush()
+	}
 }
 
 func (o *output) json() bool { return o.format != nil && *o.format == formatJSON }

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"example.com/tenure/internal/lossy"
 )
 
 // Supervise is the supervisor's whole life: it starts the command at the
@@ -178,7 +180,9 @@ func (s *supervisor) end() error {
 	ctx, cancel := context.WithTimeout(context.Background(), complainAfter)
 	defer cancel()
 	if err := s.family.kill(ctx); err != nil {
-		fmt.Fprintf(os.Stderr, "tenure run: it was killed, and the next owner may start while its command still runs: %v\n", err)
+		stderr := lossy.NewWriter(os.Stderr) // a full pipe must not stop the killing
+		defer stderr.Flush()
+		fmt.Fprintf(stderr, "tenure run: it was killed, and the next owner may start while its command still runs: %v\n", err)
 		if err := s.family.kill(context.Background()); err != nil {
 			return err
 		}
