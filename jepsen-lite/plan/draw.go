@@ -416,6 +416,14 @@ func (d *drawing) leader(f *Fault) { f.Targets = []string{Leader} }
 
 func (d *drawing) node(f *Fault) { f.Targets = d.some(d.nodes(), 1) }
 
+func (d *drawing) leaderOrNode(f *Fault) {
+	if d.one(3) {
+		d.node(f)
+	} else {
+		d.leader(f)
+	}
+}
+
 // replica draws any one. Of a fleet's it is every other time the owner, and now
 // and then all at once.
 func (d *drawing) replica(f *Fault) {

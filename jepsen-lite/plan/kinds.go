@@ -53,6 +53,7 @@ const (
 	MovingFloor    = "moving-floor"    // the forgotten floor moves, as after "tenure cluster --stores-known", and then stops
 	StaleCopy      = "stale-copy"      // the nodes move to another address, and their old data directories start at the old one
 	MissedChange   = "missed-change"   // the node misses a membership change and then has to elect with the new members alone
+	NoInbound      = "no-inbound"      // no host can connect to the node, whose own connections still work
 	Unreachable    = "unreachable"     // the replicas renew their leases, but no other replica reaches their HTTP port
 	AddressReused  = "address-reused"  // the replicas are killed, and an unrelated web server takes their HTTP address
 )
@@ -142,6 +143,7 @@ var kinds = []kind{
 	{name: MissedChange, arenas: onlyVirtual, alone: true, exclusive: true, shortest: 5 * time.Second, nodes: true, draw: (*drawing).node},
 	{name: Unreachable, arenas: withNodes, forwards: true, shortest: 3 * time.Second, replicas: true, draw: (*drawing).replica},
 	{name: AddressReused, arenas: withNodes, forwards: true, shortest: time.Second, replicas: true, draw: (*drawing).replica},
+	{name: NoInbound, arenas: onlyVirtual, alone: true, exclusive: true, shortest: 6 * time.Second, nodes: true, draw: (*drawing).leaderOrNode},
 	{name: DiskFull, arenas: onlyVirtual, optIn: true, shortest: 200 * time.Millisecond, nodes: true, downs: true, draw: (*drawing).majority},
 }
 

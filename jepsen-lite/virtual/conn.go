@@ -27,6 +27,7 @@ type conn struct {
 type flow struct {
 	net      *Net
 	from, to string
+	opened   *link // from the host that opened the connection
 	changed  *sync.Cond
 	packets  []packet
 	size     int
@@ -50,6 +51,8 @@ type packet struct {
 
 func (n *Net) pipe(a, b *Host) (near, far *conn) {
 	there, back := n.flow(a.name, b.name), n.flow(b.name, a.name)
+	there.opened = n.link(a.name, b.name)
+	back.opened = there.opened
 	near, far = &conn{host: a, in: back, out: there}, &conn{host: b, in: there, out: back}
 	near.peer, far.peer = far, near
 	n.conns[near], n.conns[far] = struct{}{}, struct{}{}
@@ -143,7 +146,7 @@ func (c *conn) Read(p []byte) (int, error) {
 // arrived reports whether the first packet is there, and sees to it that the
 // reader wakes when it is.
 func (f *flow) arrived() bool {
-	if len(f.packets) == 0 || !f.net.link(f.from, f.to).passes() {
+	if len(f.packets) == 0 || !f.net.link(f.from, f.to).passes() || f.opened.blocks > 0 {
 		return false
 	}
 	wait := time.Until(f.packets[0].at)

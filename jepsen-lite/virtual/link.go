@@ -19,6 +19,7 @@ type link struct {
 	cuts          int // faults that cut it
 	silence       int // counts the times that it was cut anew
 	gone          int // faults for which its far host has vanished
+	blocks        int // faults that block the connections opened over it
 	delay, jitter time.Duration
 	throttles     []int // bytes a second, of each fault that throttles it
 	changes       int   // of all this, and of what its connections were told
@@ -36,7 +37,7 @@ func (n *Net) link(from, to string) *link {
 // passes reports whether anything gets through.
 func (l *link) passes() bool { return l.cuts == 0 }
 
-func (l *link) takesDials() bool { return l.cuts == 0 && l.gone == 0 }
+func (l *link) takesDials() bool { return l.cuts == 0 && l.gone == 0 && l.blocks == 0 }
 
 // drains is how long the link takes to pass bytes, without its delay.
 func (l *link) drains(bytes int) time.Duration {

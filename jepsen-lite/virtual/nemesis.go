@@ -75,6 +75,7 @@ var takes = map[string]take{
 	plan.MovingFloor:   (*arena).moveFloor,
 	plan.StaleCopy:     (*arena).startStaleCopies,
 	plan.MissedChange:  (*arena).missChange,
+	plan.NoInbound:     (*arena).blockInbound,
 	plan.AddressReused: (*arena).reuseAddresses,
 	plan.Memory:        (*arena).starve,
 	plan.LogStuck:      (*arena).blockLogs,
