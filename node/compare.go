@@ -88,6 +88,11 @@ func (n *Node) compareWith(ctx context.Context, s raft.Server) (equal, known boo
 	id, _ := splitServerID(s.ID)
 	figures := n.figures.peer(id)
 	conn, peer, err := n.conns.Get(ctx, string(s.Address))
+	if leader, _ := n.leader(); err != nil && leader == id {
+		figures.undialled.Add(1)
+	} else {
+		figures.undialled.Store(0)
+	}
 	if err != nil {
 		figures.answered(nil, err, 0)
 		return false, false, err
@@ -101,6 +106,7 @@ func (n *Node) compareWith(ctx context.Context, s raft.Server) (equal, known boo
 		return false, false, err
 	}
 	n.membership.contacts.heard(peer)
+	n.inbound.responded(serverID(peer.NodeID, peer.Incarnation))
 	ours, known := n.machine.ChecksumAt(theirs.Index)
 	return ours == theirs.Checksum, known && theirs.Index > 0, nil
 }

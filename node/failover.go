@@ -57,7 +57,7 @@ func (n *Node) refusedVote() {
 // was at addr, has ended.
 func (n *Node) succeed(id, addr string) {
 	turn := n.turnAfter(id)
-	if turn < 0 || !n.refuses(addr) {
+	if turn < 0 || n.unreachable() || !n.refuses(addr) {
 		return
 	}
 	n.awaitTurn(turn)

@@ -40,6 +40,7 @@ type peerFigures struct {
 	roundTrips times
 	failures   atomic.Uint64
 	seen       atomic.Pointer[peerSeen] // nil while the peer doesn't answer
+	undialled  atomic.Int64             // consecutive probes that got no connection while the peer led
 	outage     outage                   // as the log tells it
 }
 

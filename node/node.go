@@ -76,6 +76,7 @@ type Node struct {
 
 	renewing atomic.Bool // a snapshot is being taken for a follower
 	fresh    freshness
+	inbound  inbound
 	refused  chan struct{} // has one if this node refused a vote since the leader left
 	changing storage.Turn  // taken by whoever changes the identity
 	altering chan struct{} // has one while the configuration is changed; see alter
@@ -121,7 +122,9 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	}
 	n.ctx, n.stop = context.WithCancelCause(context.Background())
 	n.router = &route.Router{Endpoint: n.endpoint, Clock: cfg.Clock, Largest: n.askableTTL, Done: n.failed, Stopped: n.Err}
-	n.store = n.router.Store()
+	own := *n.router
+	own.Endpoint = n.endpointOrRelay
+	n.store = own.Store()
 	n.ring.Age = n.age
 	err = n.open(ctx)
 	close(n.returned)

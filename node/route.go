@@ -39,6 +39,11 @@ func (n *Node) leaderConn(ctx context.Context) (*wire.Conn, error) {
 	case id == n.cfg.ID:
 		return nil, &tenure.UnavailableError{Reason: "this node was elected and does not lead yet"}
 	}
+	if n.failsProbes(id) { // the dial continues, but the caller should look for another way
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, n.cfg.ElectionTimeout)
+		defer cancel()
+	}
 	conn, _, err := n.conns.Get(ctx, addr)
 	if err != nil {
 		return nil, &tenure.UnavailableError{Reason: "the leader " + id + " at " + addr + " can't be reached", Err: err}

@@ -102,11 +102,14 @@ func (n *Node) hello() wire.Hello {
 func (n *Node) serveConn(conn net.Conn, peer wire.Hello) {
 	<-n.membership.opened
 	var config wire.Config
+	served := conn
 	if peer.NodeID == "" {
 		config.Memory = n.memory
 		config.Busy = func(busy bool) { n.port.Use(conn, busy) }
+	} else {
+		served = inboundConn{Conn: conn, peer: serverID(peer.NodeID, peer.Incarnation), inbound: &n.inbound}
 	}
-	err := wire.Serve(n.ctx, conn, config, n.newHandler(conn, peer))
+	err := wire.Serve(n.ctx, served, config, n.newHandler(conn, peer))
 	n.log.Debug("a connection ended", "peer", peer.NodeID, "reason", err)
 }
 
@@ -133,6 +136,8 @@ func (n *Node) openTransport() *port.Transport {
 			return 0, false
 		},
 		Heard:            n.heard,
+		Responded:        n.inbound.responded,
+		Unreachable:      n.unreachable,
 		Left:             n.peerLeft,
 		Refused:          n.refusedVote,
 		OtherCluster:     n.membership.succeeded,

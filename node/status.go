@@ -58,7 +58,7 @@ func (n *Node) role() string {
 
 // Ready reports, as an [*tenure.UnavailableError], why the node can't serve
 // now: it has no cluster yet or not the vote that it was configured for, it knows
-// no leader, or it has stopped. So whoever restarts nodes in turn, and waits for
+// no leader or cannot connect to it, or it has stopped. So whoever restarts nodes in turn, and waits for
 // each, never takes the cluster's majority away.
 func (n *Node) Ready() error {
 	switch {
@@ -70,8 +70,12 @@ func (n *Node) Ready() error {
 	if n.guard.Stalled() {
 		return &tenure.UnavailableError{Reason: "this node's disk does not respond"}
 	}
-	if _, addr := n.leader(); addr == "" {
+	leader, addr := n.leader()
+	if addr == "" {
 		return &tenure.UnavailableError{Reason: n.membership.waiting.get()}
+	}
+	if leader != n.cfg.ID && n.figures.peer(leader).undialled.Load() >= undialledProbes {
+		return &tenure.UnavailableError{Reason: "this node cannot connect to the leader " + leader + " at " + addr}
 	}
 	if id, _ := n.machine.Cluster(); id == "" || n.age() < 0 {
 		return &tenure.UnavailableError{Reason: "the node has not caught up with the cluster yet"}

@@ -58,6 +58,12 @@ type TransportConfig struct {
 	// know less than what earlier ones did: nothing, after a restart. It must
 	// not block.
 	Heard func(term, commit uint64)
+	// Responded, if not nil, is called when a server responds to a heartbeat. It must
+	// not block.
+	Responded func(server raft.ServerID)
+	// Unreachable, if not nil, reports whether most voters cannot connect to this node,
+	// which then lets them win elections. It must not block.
+	Unreachable func() bool
 	// Left is called, if it is not nil, when the last stream that the peer at an
 	// address had opened has ended. It must not block.
 	Left func(addr string)
@@ -116,6 +122,7 @@ type Transport struct {
 	stop    chan struct{}
 	running sync.WaitGroup
 	current sync.Map // see Current: a time.Time by raft.ServerID
+	yields  yielding
 }
 
 // MaxPool is how many idle connections are kept for each peer: one for
@@ -197,7 +204,11 @@ func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, r
 		return ErrSilenced
 	}
 	if isHeartbeat(req) {
-		return t.NetworkTransport.AppendEntries(id, target, req, resp)
+		err := t.NetworkTransport.AppendEntries(id, target, req, resp)
+		if err == nil && t.config.Responded != nil {
+			t.config.Responded(id)
+		}
+		return err
 	}
 	if hasUncommittedRemoval(req, id) || t.config.Withhold != nil && t.config.Withhold(id) {
 		return errWithheld
@@ -272,6 +283,7 @@ func (t *Transport) RequestVote(id raft.ServerID, target raft.ServerAddress, req
 	if t.config.Silenced() {
 		return ErrSilenced
 	}
+	t.yields.reset()
 	return t.again(func() error { return t.NetworkTransport.RequestVote(id, target, req, resp) })
 }
 
@@ -280,7 +292,11 @@ func (t *Transport) RequestPreVote(id raft.ServerID, target raft.ServerAddress, 
 	if t.config.Silenced() {
 		return ErrSilenced
 	}
-	return t.again(func() error { return t.NetworkTransport.RequestPreVote(id, target, req, resp) })
+	err := t.again(func() error { return t.NetworkTransport.RequestPreVote(id, target, req, resp) })
+	if err == nil && t.config.Unreachable != nil && t.config.Unreachable() {
+		resp.Granted = t.yields.counts(id, resp.Granted)
+	}
+	return err
 }
 
 // again sends a request for a vote on another connection when one broke at once.

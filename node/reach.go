@@ -1,0 +1,191 @@
+package node
+
+import (
+	"context"
+	"net"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"example.com/tenure/internal/wire"
+)
+
+// Heartbeats use connections that the leader opens, and requests use connections that
+// its followers open. Behind a firewall or a broken proxy, a node can therefore lead
+// although no request reaches it. Every node pings every member at least once per
+// second, so a peer that keeps responding and sends nothing cannot reach this node.
+// A busy node still receives those pings, only later.
+
+const (
+	pingGap    = time.Second            // the longest pause between a peer's pings
+	reachCheck = 250 * time.Millisecond // how often a node evaluates its peers
+	// responseGap is how long a response shows that a peer is up. It covers the pause
+	// between two probes.
+	responseGap = 3 * compareInterval
+	// undialledProbes is how many probes in a row must find no connection to the leader
+	// before a follower is not ready.
+	undialledProbes = 3
+)
+
+// A oneWay is a period in which a peer responded to this node and sent nothing itself.
+type oneWay struct{ first, last time.Time }
+
+// inbound records which peers cannot reach this node. It is safe for concurrent use.
+type inbound struct {
+	mu     sync.Mutex
+	oneWay map[raft.ServerID]oneWay
+}
+
+// received records that bytes arrived on a connection that the peer opened.
+func (in *inbound) received(peer raft.ServerID) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	delete(in.oneWay, peer)
+}
+
+// responded records that the peer responded on a connection that this node opened.
+func (in *inbound) responded(peer raft.ServerID) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	period := in.oneWay[peer]
+	now := time.Now()
+	if now.Sub(period.last) > responseGap {
+		period.first = now
+	}
+	period.last = now
+	if in.oneWay == nil {
+		in.oneWay = make(map[raft.ServerID]oneWay)
+	}
+	in.oneWay[peer] = period
+}
+
+// blockedFor returns how long a peer that is up has not reached this node.
+func (in *inbound) blockedFor(peer raft.ServerID) time.Duration {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	period := in.oneWay[peer]
+	if time.Since(period.last) > responseGap {
+		return 0
+	}
+	return period.last.Sub(period.first)
+}
+
+// An inboundConn is a connection that a peer opened.
+type inboundConn struct {
+	net.Conn
+	peer    raft.ServerID
+	inbound *inbound
+}
+
+func (c inboundConn) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	if n > 0 {
+		c.inbound.received(c.peer)
+	}
+	return n, err
+}
+
+// unreachable reports whether a majority of the voters is up and cannot reach this node.
+func (n *Node) unreachable() bool {
+	patience := pingGap + max(time.Second, 2*n.cfg.ElectionTimeout)
+	voters, blocked := 0, 0
+	for _, s := range n.latest().Servers {
+		if s.Suffrage != raft.Voter {
+			continue
+		}
+		voters++
+		if n.inbound.blockedFor(s.ID) >= patience {
+			blocked++
+		}
+	}
+	return blocked > voters/2
+}
+
+// watchReach gives up the leadership while this node is unreachable. It runs until the
+// node stops.
+func (n *Node) watchReach() {
+	var warned bool
+	for n.ctx.Err() == nil {
+		pause(n.ctx, reachCheck)
+		unreachable := n.unreachable()
+		switch {
+		case unreachable && !warned:
+			n.log.Warn("most voters cannot connect to this node, although it connects to them: check its firewall, proxy and advertised address", "addr", n.Addr())
+		case !unreachable && warned:
+			n.log.Info("this node is no longer known to be unreachable")
+		}
+		warned = unreachable
+		if unreachable && n.leads() {
+			n.giveWay()
+		}
+	}
+}
+
+// giveWay transfers the leadership to a voter that can replace this node, if there is one.
+func (n *Node) giveWay() {
+	heir := n.connectedVoter()
+	if heir == "" {
+		pause(n.ctx, compareInterval) // the voters know more after their next probes
+		return
+	}
+	id, _ := splitServerID(heir)
+	n.log.Warn("transferring the leadership because most voters cannot connect to this node", "to", id)
+	ctx, cancel := context.WithTimeout(n.ctx, heirPatience+transferTimeouts*n.cfg.ElectionTimeout)
+	defer cancel()
+	// The new leader cannot reach this node either, so its loss of the leadership is all that it sees.
+	if err := n.transfer(ctx, id, 0); err != nil && n.leads() {
+		n.log.Warn("cannot transfer the leadership", "to", id, "error", err)
+	}
+}
+
+// connectedVoter returns the other voter that has working connections in both directions
+// with the most voters, or "" if they are no majority. Such a voter can be elected, and
+// is not unreachable itself, so the leadership does not move in circles.
+func (n *Node) connectedVoter() raft.ServerID {
+	var current []raft.Server
+	for _, s := range n.latest().Servers {
+		if s.Suffrage == raft.Voter && time.Since(n.transport.Current(s.ID)) < n.cfg.ElectionTimeout {
+			current = append(current, s)
+		}
+	}
+	reaches := n.askReach(current)
+	var best raft.ServerID
+	most := n.voters() / 2
+	for i, s := range current {
+		connected := 1 // itself
+		for j := range current {
+			if reaches[i][j] && reaches[j][i] {
+				connected++
+			}
+		}
+		if connected > most {
+			best = s.ID
+			most = connected
+		}
+	}
+	return best
+}
+
+// askReach asks each server whether it has recently reached each other one.
+func (n *Node) askReach(servers []raft.Server) [][]bool {
+	ctx, cancel := context.WithTimeout(n.ctx, n.cfg.raftTimeout())
+	defer cancel()
+	reaches := make([][]bool, len(servers))
+	var asked sync.WaitGroup
+	for i, from := range servers {
+		reaches[i] = make([]bool, len(servers))
+		for j, to := range servers {
+			if i == j {
+				continue
+			}
+			asked.Go(func() {
+				var silence time.Duration
+				err := n.conns.Ask(ctx, string(from.Address), wire.OpSilence, to.ID, &silence)
+				reaches[i][j] = err == nil && silence < responseGap
+			})
+		}
+	}
+	asked.Wait()
+	return reaches
+}
