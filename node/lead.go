@@ -47,17 +47,17 @@ func (n *Node) lead(ctx context.Context, r *raft.Raft) {
 	watched := make(chan struct{})
 	watching := n.background.start(func() {
 		defer close(watched)
-		select {
-		case <-r.LeaderCh():
-			end()
-		case <-ctx.Done():
-		}
+		defer end()
+		n.watchLeadership(ctx, r)
 	})
 	if !watching {
 		return
 	}
 	// The watcher must be gone before anybody else waits for the next change.
 	defer func() { end(); <-watched }()
+	if r.LastIndex() > firstEntries {
+		n.service.assumeOutage()
+	}
 	p := &proposer{node: n, raft: r}
 	s := n.newSequencer(p)
 	n.machine.Lead(true)
@@ -70,6 +70,28 @@ func (n *Node) lead(ctx context.Context, r *raft.Raft) {
 	n.sequencer.Store(nil)
 	n.machine.Lead(false)
 	n.log.Info("not leading any more")
+}
+
+// firstEntries is the length of a new cluster's log when its first leader starts: the
+// configuration and Raft's no-op. Such a cluster has no tenures to protect.
+const firstEntries = 2
+
+// watchLeadership records that this leader works, until Raft reports a change or ctx is cancelled.
+func (n *Node) watchLeadership(ctx context.Context, r *raft.Raft) {
+	beat := time.NewTicker(serviceBeat)
+	defer beat.Stop()
+	for {
+		select {
+		case <-r.LeaderCh():
+			return
+		case <-ctx.Done():
+			return
+		case <-beat.C:
+		}
+		if s := n.sequencer.Load(); s != nil && s.Established() && !n.guard.Stalled() {
+			n.service.note()
+		}
+	}
 }
 
 // watchLeader ends the calls to a leader that another one has replaced, until

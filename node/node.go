@@ -77,6 +77,7 @@ type Node struct {
 	renewing atomic.Bool // a snapshot is being taken for a follower
 	fresh    freshness
 	inbound  inbound
+	service  serviceTime
 	refused  chan struct{} // has one if this node refused a vote since the leader left
 	changing storage.Turn  // taken by whoever changes the identity
 	altering chan struct{} // has one while the configuration is changed; see alter

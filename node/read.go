@@ -139,6 +139,7 @@ func (n *Node) heard(term, commit uint64) {
 	if r == nil || term < r.CurrentTerm() {
 		return // not started yet, or a leader that was deposed
 	}
+	n.service.note()
 	n.fresh.hear(n.cfg.Clock.Now(), commit, n.machine.Applied())
 }
 

@@ -137,9 +137,10 @@ func (n *Node) newSequencer(p *proposer) *leader.Sequencer {
 			epochs.check(time.Now(), n.machine.HighestGranted())
 			return p.propose(entry)
 		},
-		Stalled:   n.guard.Stalled,
-		Bootstrap: bootstrap,
-		Fail:      n.fail,
-		Quota:     n.quota,
+		Stalled:     n.guard.Stalled,
+		Bootstrap:   bootstrap,
+		Fail:        n.fail,
+		Quota:       n.quota,
+		SinceOutage: n.service.note,
 	})
 }

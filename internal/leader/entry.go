@@ -366,7 +366,7 @@ func (s *Sequencer) takeHeads(e *entry, now time.Duration) {
 		if q.ready = false; q.waiters.Len() == 0 {
 			continue
 		}
-		j := s.cfg.Machine.Judge(q.key)
+		j := s.judge(q.key)
 		if !j.Grantable && !e.releases[q] {
 			s.queues.visitAt(q, now+j.Remaining)
 			continue
@@ -401,7 +401,7 @@ func (s *Sequencer) takeAcquires(e *entry) {
 			s.refused = append(s.refused, acquire)
 			continue
 		}
-		j := s.cfg.Machine.Judge(c.Key)
+		j := s.judge(c.Key)
 		if err := s.admitKey(e, c.Key, j.Known); err != nil {
 			acquire.req.refuse(acquire.item, err)
 			continue
@@ -435,7 +435,7 @@ func (s *Sequencer) takeRefused(e *entry) {
 			it.req.answer(it.item, unavailable(c, errStands))
 			continue
 		}
-		e.refused = append(e.refused, refusal{it, s.cfg.Machine.Judge(c.Key)})
+		e.refused = append(e.refused, refusal{it, s.judge(c.Key)})
 	}
 	s.refused = nil
 }

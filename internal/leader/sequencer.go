@@ -28,6 +28,9 @@ type Config struct {
 	Fail func(error)
 	// Quota limits the number of records.
 	Quota quota.Quota
+	// SinceOutage, if not nil, returns how long the cluster has served since its last
+	// outage. It is called only on an established leader, and must not block.
+	SinceOutage func() time.Duration
 }
 
 // An Outcome is what became of a proposed entry.

@@ -146,7 +146,7 @@ func (s *Sequencer) invalid(c *fsm.Command, r *fsm.Result) error {
 // held tells of the tenure that refused an acquire, and how long it has left as
 // this leader judges. Where a restore marker did, no owner is known.
 func (s *Sequencer) held(r *fsm.Result) error {
-	j := s.cfg.Machine.Judge(r.Record.Key)
+	j := s.judge(r.Record.Key)
 	switch {
 	case j.Record.Epoch != r.Record.Epoch:
 		return &tenure.HeldError{Record: r.Record, Remaining: r.TTL}
