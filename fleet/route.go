@@ -95,6 +95,8 @@ func (f *Fleet[T]) Route(ctx context.Context, c Call[T]) (outcome Outcome, err e
 	q, began := &local.Query{Tenant: c.Tenant, Route: c.Method, Create: c.create}, time.Now()
 	if c.exchange != nil {
 		q.Entry = c.exchange.Entry
+	} else if c.create && local.IsArrival(ctx) {
+		q.Entry = f.cfg.Replica
 	}
 	defer func() {
 		if outcome == NotExecuted {
