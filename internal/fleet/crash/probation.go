@@ -77,6 +77,7 @@ func (w *Watch) endProbation(lease *holder.Lease, ran bool, slept func() bool, r
 	if ran {
 		select {
 		case <-time.After(time.Until(end)):
+			awaitLiveness(w.Work.Life)
 			passed = true
 		case <-lease.Done():
 			passed = slept() || errors.Is(lease.Err(), tenure.ErrLost)

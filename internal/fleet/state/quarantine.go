@@ -44,7 +44,7 @@ func TrialsOf(call string) int {
 // AlarmCall names Alarm in a trial key.
 const AlarmCall = "alarm"
 
-func isJob(call string) bool { return call != "" && call != AlarmCall }
+func isJob(call string) bool { return call != "" && call != AlarmCall && call != BlockCall }
 
 type trial struct {
 	tenure.Tenure
