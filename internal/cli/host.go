@@ -79,7 +79,7 @@ func prepareHost(c *call) action {
 		config.AlarmTimeout = max(*alarmTimeout, 0)
 		c.setenv(keyVariable, "") // or under 'tenure run', the host's supervisor would release that key
 		config.Env = slices.DeleteFunc(c.env, func(entry string) bool {
-			return strings.HasPrefix(entry, "TENURE_SOCKET=") || strings.HasPrefix(entry, "TENURE_HOST_SOCKET=")
+			return strings.HasPrefix(entry, "TENURE_SOCKET=") || strings.HasPrefix(entry, "TENURE_HOST_SOCKET=") || strings.HasPrefix(entry, "TENURE_WATCHDOG_SOCKET=")
 		})
 		return host.Run(config)
 	}

@@ -24,6 +24,7 @@ func (h *host) nextAlarm(ctx context.Context, t *tenant) (time.Time, error) {
 	}
 	at, failing := t.schedule.next()
 	alarm.ReportJobs(ctx, failing)
+	alarm.ReportMigrations(ctx, t.migrations)
 	return at, nil
 }
 

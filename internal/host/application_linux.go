@@ -1,7 +1,6 @@
 package host
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -32,9 +31,11 @@ const (
 // An application is the supervised process that serves the tenants.
 type application struct {
 	requests  *transport
-	controls  *transport  // uses each connection once
-	responded atomic.Bool // to any call, since watch last checked
-	features  features    // set by awaitHello
+	controls  *transport    // uses each connection once
+	watchdog  *transport    // to a socket on which the application need not listen
+	responses atomic.Uint64 // to any call
+	listener  atomic.Int32  // the ID of the process that listened at the last dial
+	features  features      // set by awaitHello
 	log       hclog.Logger
 	calls     sync.Map                // the names of the tenants with a running lifecycle call
 	terminate chan struct{}           // closed to send SIGTERM
@@ -57,6 +58,7 @@ func startApplication(c Config, log hclog.Logger, hostCalls http.HandlerFunc, go
 		err = fmt.Errorf("its socket %s is longer than %d bytes: set TMPDIR to a shorter path", socket, maxSocketPath)
 	}
 	back := &net.UnixAddr{Net: "unix", Name: filepath.Join(dir, "host")} // no longer than socket
+	watchdog := filepath.Join(dir, "watchdog")                           // as long as socket
 	server := &http.Server{Handler: hostCalls, ErrorLog: log.StandardLogger(&hclog.StandardLoggerOptions{ForceLevel: hclog.Warn})}
 	var listener *net.UnixListener
 	if err == nil {
@@ -66,7 +68,7 @@ func startApplication(c Config, log hclog.Logger, hostCalls http.HandlerFunc, go
 	if err == nil {
 		go server.Serve(familyListener{listener}) // it retries temporary errors, and ends with Close
 		process, err = supervise.Start(supervise.Command{
-			Path: c.Path, Argv: c.Argv, Env: append(slices.Clip(c.Env), "TENURE_SOCKET="+socket, "TENURE_HOST_SOCKET="+back.Name),
+			Path: c.Path, Argv: c.Argv, Env: append(slices.Clip(c.Env), "TENURE_SOCKET="+socket, "TENURE_HOST_SOCKET="+back.Name, "TENURE_WATCHDOG_SOCKET="+watchdog),
 			Files: [3]*os.File{nil, os.Stdout, os.Stderr}, Grace: orphanGrace, // reading a terminal would stop it
 		}, supervise.Limits{Warn: math.MaxInt64, Kill: math.MaxInt64}) // gates fence it, so it needs no deadline
 	}
@@ -76,7 +78,9 @@ func startApplication(c Config, log hclog.Logger, hostCalls http.HandlerFunc, go
 	killed, kill := context.WithCancelCause(context.Background())
 	alive, exit := context.WithCancelCause(context.Background())
 	a := &application{log: log, terminate: make(chan struct{}), kill: kill, alive: alive}
-	a.requests, a.controls = &transport{socket: socket, keepAlive: true}, &transport{socket: socket}
+	a.requests = &transport{socket: socket, listener: &a.listener, keepAlive: true}
+	a.controls = &transport{socket: socket, listener: &a.listener}
+	a.watchdog = &transport{socket: watchdog}
 	go func() {
 		pid, reason := a.await(killed, process)
 		ctx, cancel := context.WithTimeout(context.Background(), stopTimeout)
@@ -98,7 +102,7 @@ func (a *application) await(killed context.Context, process *supervise.Process) 
 			_ = process.Signal(syscall.SIGTERM) // stop kills it in any case
 		case <-killed.Done():
 			a.log.Error("killing the application", "reason", context.Cause(killed)) // the host's exit can take seconds
-			return pid, fmt.Errorf("killed the application: %v", context.Cause(killed))
+			return pid, fmt.Errorf("killed the application: %w", context.Cause(killed))
 		case report, ok := <-process.Reports():
 			switch {
 			case !ok:
@@ -144,38 +148,22 @@ func (a *application) awaitHello(ctx context.Context) error {
 	}
 }
 
-// watch kills an application that is silent or fails hello, because the host would renew
-// its leases forever. Any response counts, because a busy server can leave hello in its
-// backlog for long. It counts ticks, so a pause of the host itself does not count.
-func (a *application) watch(timeout time.Duration) {
-	var failure atomic.Pointer[error] // of the last hello
-	failure.Store(new(error))
-	go func() {
-		for ; a.alive.Err() == nil; time.Sleep(helloInterval) {
-			err := expectDone(a.control(a.alive, "hello", nil))
-			if errors.Is(err, syscall.ECONNREFUSED) {
-				err = errors.New("no process listens on TENURE_SOCKET; a server that restarts must first remove that file")
-			}
-			failure.Store(&err)
-		}
-	}()
-	for silent := time.Duration(0); silent <= max(timeout, helloInterval); {
-		time.Sleep(helloInterval)
-		if silent += helloInterval; a.responded.Swap(false) && *failure.Load() == nil {
-			silent = 0
-		}
-	}
-	a.kill(fmt.Errorf("it has not responded to hello with 204 for --hello-timeout %v: %w", timeout, cmp.Or(*failure.Load(), errors.New("it is frozen or overloaded"))))
-}
-
 // lifecycle sends open, close or erase, and waits however long that takes. Without a
-// response the application's state is unknown, so it is killed.
+// response the application's state is unknown, so it is killed. While no process listens,
+// as during a reload, open and erase wait for the next one, and there is nothing to close.
 func (a *application) lifecycle(request *http.Request, t *tenant) (*http.Response, error) {
 	if _, busy := a.calls.LoadOrStore(t.name, nil); busy { // the fleet stops waiting for an Erase that hangs
 		return nil, errors.New("the application has not responded to an earlier erase")
 	}
 	defer a.calls.Delete(t.name)
 	r, err := a.sendControl(a.alive, request)
+	for isNotListening(err) && a.alive.Err() == nil { // watch limits the wait
+		if request.Header.Get("Tenure-Control") == "close" {
+			return &http.Response{StatusCode: http.StatusNoContent}, nil
+		}
+		time.Sleep(helloInterval)
+		r, err = a.sendControl(a.alive, request)
+	}
 	if err == nil {
 		return r, nil
 	}

@@ -33,15 +33,26 @@ func (l familyListener) Accept() (net.Conn, error) {
 		if err != nil {
 			return nil, err
 		}
-		var peer *unix.Ucred
-		if raw, err := conn.SyscallConn(); err == nil {
-			_ = raw.Control(func(fd uintptr) { peer, _ = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED) })
-		}
-		if peer != nil && supervise.IsDescendant(int(peer.Pid)) {
+		if pid := peerProcess(conn); pid != 0 && supervise.IsDescendant(int(pid)) {
 			return conn, nil
 		}
 		_ = conn.Close() // the peer is a stranger, or has exited
 	}
+}
+
+// peerProcess returns the ID of the process that has dialed conn, or that listens at its other
+// end. It returns 0 if that is unknown.
+func peerProcess(conn *net.UnixConn) (pid int32) {
+	raw, err := conn.SyscallConn()
+	if err != nil {
+		return 0
+	}
+	_ = raw.Control(func(fd uintptr) { // a failure leaves pid at 0
+		if peer, err := unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED); err == nil {
+			pid = peer.Pid
+		}
+	})
+	return pid
 }
 
 // A hostCall is one call of the application to its host.
@@ -94,6 +105,9 @@ func (h *host) serveCall(w http.ResponseWriter, r *http.Request) {
 		h.callTenant(ctx, w, c)
 		return
 	case c.name == "create":
+		if _, admitting := h.waking.Load(c.target); admitting && c.caller == nil {
+			ctx = local.WithArrival(ctx)
+		}
 		err = h.fleet.Create(ctx, c.target)
 	case c.name == "delete" && c.caller != nil && c.caller.name == c.target:
 		h.startDeletion(c.caller) // it waits for the caller's requests, which may wait for this call

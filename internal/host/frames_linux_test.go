@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 )
 
 func TestCloseFrameFollowsOnlyWholeFrames(t *testing.T) {
@@ -31,7 +33,7 @@ func TestCloseFrameFollowsOnlyWholeFrames(t *testing.T) {
 			server, client := net.Pipe()
 			go func() {
 				defer server.Close()
-				socket, piece := &webSocket{Conn: server}, make([]byte, size)
+				socket, piece := newWebSocket(server), make([]byte, size)
 				for part := range slices.Chunk([]byte(c.sent), size) {
 					_, _ = socket.Write(piece[:copy(piece, part)])
 				}
@@ -65,4 +67,26 @@ func TestStalledClientDoesNotBlockTheClose(t *testing.T) {
 	if _ = socket.CloseWrite(); <-failed == nil {
 		t.Error("the write succeeded")
 	}
+}
+
+func TestWriteFailsOnlyOnceTheClientIsSilent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server, client := net.Pipe()
+		defer client.Close()
+		c := newWebSocket(server)
+		go io.Copy(io.Discard, c)
+		time.Sleep(time.Hour) // an idle connection has no limit
+		const sending = 5 * time.Minute
+		go func() {
+			for range sending / time.Minute {
+				time.Sleep(time.Minute)
+				_, _ = io.WriteString(client, "pong")
+			}
+		}()
+		began := time.Now()
+		_, err := io.WriteString(c, "HTTP/1.1 101 Switching Protocols\r\n\r\n")
+		if took := time.Since(began); err == nil || took != sending+deadTimeout {
+			t.Errorf("the write returned %v after %v, want an error after %v", err, took, sending+deadTimeout)
+		}
+	})
 }

@@ -76,6 +76,11 @@ func relay(addr string) {
 		os.Exit(9)
 	}
 	go pipe(calls, "unix", os.Getenv("TENURE_HOST_SOCKET"))
+	watchdog, err := net.Listen("unix", os.Getenv("TENURE_WATCHDOG_SOCKET"))
+	if err != nil {
+		os.Exit(9)
+	}
+	go pipe(watchdog, "tcp", addr)
 	notify(fmt.Sprintf("started?pid=%d&child=%d&socket=%s", os.Getpid(), child.Process.Pid, url.QueryEscape(l.Addr().String())))
 	pipe(l, "tcp", addr)
 }
@@ -362,7 +367,7 @@ func (r *replica) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 		c.set("Replica", r.id)
 		c.set("Epoch", epoch)
 	}
-	if c.control != "hello" && c.control != "exists" {
+	if c.control != "hello" && c.control != "exists" && c.control != "running" {
 		r.note(r.id, c.control, c.owner)
 	}
 	if r.script != nil {

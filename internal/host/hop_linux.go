@@ -13,7 +13,7 @@ const controlPath = "/_tenure"
 func (a *application) send(ctx context.Context, via *transport, r *http.Request) (*http.Response, error) {
 	response, err := via.roundTrip(ctx, r)
 	if err == nil {
-		a.responded.Store(true)
+		a.responses.Add(1)
 	}
 	return response, err
 }

@@ -16,6 +16,8 @@ import (
 	"example.com/tenure/durable"
 	"example.com/tenure/durable/sqlitedb"
 	"example.com/tenure/fleet"
+	"example.com/tenure/internal/fleet/crash"
+	"example.com/tenure/internal/fleet/state"
 	"example.com/tenure/internal/owners"
 	"example.com/tenure/service"
 )
@@ -28,11 +30,14 @@ type host struct {
 	Config
 	app       *application
 	store     *durable.Store
-	databases *sqlitedb.Store // nil with NoDatabase
-	tenures   sync.Map        // of *tenant by tenureID, from open until close
-	checking  atomic.Int32    // running calls of exists
-	warned    sync.Map        // when each warning was last logged
+	databases *sqlitedb.Store        // nil with NoDatabase
+	tenures   sync.Map               // of *tenant by tenureID, from open until close
+	checking  atomic.Int32           // running calls of exists
+	warned    sync.Map               // when each warning was last logged
+	waking    sync.Map               // the sleeping tenants whose clients' requests are in admit
+	owner     atomic.Pointer[string] // of the replica's leases; nil until a tenant opens
 	sockets   webSockets
+	reloads   reloads
 
 	joined chan struct{} // closed once the fields below are set
 	fleet  *fleet.Fleet[*tenant]
@@ -86,21 +91,36 @@ func Run(c Config) error {
 		return err
 	}
 	go h.app.watch(c.HelloTimeout)
+	crash.SetLiveness(h.app.awaitResponse)
 	if h.fleet, err = service.Join(ctx, r, h.fleetConfig()); err != nil {
 		return cmp.Or(context.Cause(h.app.alive), err)
 	}
 	h.gated, h.invoke = h.fleet.Handle(h.tenantOf, h.serve), fleet.Register(h.fleet, methodName, h.serveMethod)
 	close(h.joined)
+	logStatusPage(o)
 	served := make(chan error, 1)
 	go func() { served <- r.Serve(ctx, mux) }()
 	select {
 	case err = <-served:
 	case <-h.app.alive.Done():
 	}
-	if crash := context.Cause(h.app.alive); crash != nil {
-		return errors.Join(crash, h.abandon(r, <-servers))
+	if cause := context.Cause(h.app.alive); cause != nil {
+		return errors.Join(cause, h.abandon(r, <-servers))
 	}
 	return err
+}
+
+// logStatusPage logs the address of the embedded node's status page, if there is a node.
+func logStatusPage(o service.Options) {
+	scheme := "http"
+	if o.TLS.Credentials != nil {
+		scheme = "https"
+	}
+	for _, peer := range o.Peers {
+		if peer.ID == o.ID {
+			o.Logger.Info("serving the status page", "url", scheme+"://"+peer.Addr+"/")
+		}
+	}
 }
 
 // abandon ends a replica whose application has crashed. It releases the leases by owner,
@@ -127,10 +147,26 @@ func (h *host) abandon(r *service.Replica, server *http.Server) error {
 		return err
 	}
 	defer cluster.Close()
+	h.blame(cluster)
 	ctx, cancel = context.WithTimeout(context.Background(), stopTimeout)
 	defer cancel()
 	if _, err := owners.Release(ctx, cluster, owners.Living()); err != nil {
 		return fmt.Errorf("cannot release the leases, so they will expire: %v", err) // not wrapped: the crash decides the exit code
 	}
 	return nil
+}
+
+// blame counts a kill against the tenant that has blocked the application, if one has. It runs
+// before the release, so that the tenant's next replica sees the count.
+func (h *host) blame(cluster *client.Client) {
+	var blocked *blockedError
+	owner := h.owner.Load()
+	if owner == nil || !errors.As(context.Cause(h.app.alive), &blocked) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), stopTimeout)
+	defer cancel()
+	if err := state.Blame(ctx, cluster, h.Name, *owner, blocked.tenant); err != nil {
+		h.app.log.Warn("cannot record which tenant has blocked the application", "tenant", blocked.tenant, "error", err)
+	}
 }

@@ -39,14 +39,19 @@ func parseOrders(h http.Header) (o orders, err error) {
 		}
 	}
 	if values := h["Tenure-Failing"]; values != nil {
-		text, err := url.PathUnescape(values[0])
-		if err != nil {
-			text = values[0]
-		}
-		text = strings.ToValidUTF8(fmt.Sprintf("%.1200s", text), "\uFFFD")
+		text := headerText(values[0])
 		o.failing = &text
 	}
 	return o, nil
+}
+
+// headerText decodes and shortens a description for the status.
+func headerText(value string) string {
+	text, err := url.PathUnescape(value)
+	if err != nil {
+		text = value
+	}
+	return strings.ToValidUTF8(fmt.Sprintf("%.1200s", text), "\uFFFD")
 }
 
 // zoned splits a time in upper case into its local part and its offset. It drops the name

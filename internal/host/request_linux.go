@@ -36,6 +36,7 @@ func (h *host) route(w http.ResponseWriter, r *http.Request) {
 	} else if h.app.features.admit && !h.admit(w, r) {
 		return
 	}
+	h.reopenAfterReload() // admit has just reached the current process
 	ctx, cancel := context.WithCancel(context.WithoutCancel(r.Context()))
 	defer cancel()
 	x := &exchange{client: r.Context(), cancel: cancel, detach: context.AfterFunc(r.Context(), cancel)}
@@ -62,6 +63,10 @@ func (h *host) admit(w http.ResponseWriter, r *http.Request) bool {
 	if tenure.ValidateKey(name) != nil {
 		http.Error(w, fleet.ErrNoTenant.Error(), http.StatusNotFound)
 		return false
+	}
+	if _, open := h.fleet.Owner(name); !open && !h.fleet.Forwarded(r) {
+		h.waking.Store(name, r)
+		defer h.waking.CompareAndDelete(name, r)
 	}
 	request := h.app.localRequest(r, newTenant(name, nil))
 	for _, name := range []string{"Connection", "Content-Length", "Content-Encoding"} {

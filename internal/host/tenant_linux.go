@@ -26,6 +26,10 @@ type tenant struct {
 	schedule schedule
 	stop     func() error // sends close, once
 
+	// These are set before opened.
+	process    int32 // the ID of the application's process that has opened it
+	migrations error // what the application has reported about them, or nil
+
 	jobs       sync.Map     // the values of Tenure-Start that are waiting or running
 	calls      atomic.Int32 // to the host that are running
 	running    atomic.Int32 // requests, calls, jobs and alarms in the application
@@ -94,6 +98,8 @@ func (h *host) open(ctx context.Context, name string, lease *holder.Lease) (_ *t
 		}
 		t.header.Set("Tenure-Database", (&url.URL{Path: t.db.Path()}).EscapedPath())
 	}
+	owner := lease.Owner()
+	h.owner.Store(&owner)
 	life, cancel := context.WithCancel(ctx)
 	t.life = life
 	id := tenureID{name, t.header.Get("Tenure-Epoch")}
@@ -122,6 +128,10 @@ func (h *host) open(ctx context.Context, name string, lease *holder.Lease) (_ *t
 	}
 	t.schedule.replace(o)
 	t.unreported.Store(!o.hasAlarm)
+	t.process = h.app.listener.Load()
+	if text := headerText(r.Header.Get("Tenure-Migrations")); text != "" {
+		t.migrations = errors.New(text)
+	}
 	t.opened.Store(true)
 	return t, nil
 }

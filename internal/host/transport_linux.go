@@ -26,6 +26,7 @@ const (
 // repeat some, and its two goroutines per connection cost more than the fleet's work.
 type transport struct {
 	socket    string
+	listener  *atomic.Int32 // if set, receives the ID of the listening process at each dial
 	keepAlive bool
 	dialing   sync.Mutex // thousands of polling dials would use all of the CPU
 
@@ -79,6 +80,9 @@ func (t *transport) connect(ctx context.Context) (*conn, error) {
 			continue
 		} else if err != nil {
 			return nil, err
+		}
+		if t.listener != nil {
+			t.listener.Store(peerProcess(socket))
 		}
 		c := &conn{socket: socket, in: bufio.NewReader(socket)}
 		c.out = bufio.NewWriter(c)

@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"example.com/tenure/fleet"
@@ -19,6 +20,7 @@ import (
 const (
 	stallTimeout = 250 * time.Millisecond // for a client that does not read while its WebSocket closes
 	replyTimeout = time.Second            // for the client's half of the closing handshake
+	deadTimeout  = 80 * time.Second       // for a client that neither reads nor sends while a write waits
 )
 
 // tunnel connects the client to the application after a switch of protocols.
@@ -94,35 +96,64 @@ func (u upgrader) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	c := &webSocket{Conn: conn}
+	c := newWebSocket(conn)
 	// A close with unread input resets the connection, and the client could lose the last frames.
 	c.linger = sync.OnceFunc(func() {
 		_ = c.CloseWrite()
 		_ = conn.SetReadDeadline(time.Now().Add(replyTimeout))
 		_, _ = io.Copy(io.Discard, conn)
 		_ = conn.Close()
+		c.silence.Stop()
 		u.sockets.open.Delete(c)
 	})
 	u.sockets.open.Store(c, nil)
 	buffered.Writer.Reset(c)
-	return c, buffered, nil
+	c.from = buffered.Reader
+	return c, bufio.NewReadWriter(bufio.NewReader(c), buffered.Writer), nil
 }
 
 // A webSocket is a client's connection. Unless a close frame has passed, it ends with code 1012.
 type webSocket struct {
 	net.Conn
-	linger func() // closes Conn once the client has, or after replyTimeout
+	from   io.Reader // Conn, after the bytes that the HTTP server has read from it
+	linger func()    // closes Conn once the client has, or after replyTimeout
+
+	silence *time.Timer // fires deadTimeout after the last read, or after the start of the last write
+	writing atomic.Bool
 
 	mu     sync.Mutex
 	frames framer
 	err    error // of the first failed write, or net.ErrClosed
 }
 
+// newWebSocket limits the writes to a dead client. Such a write would keep its tenant awake
+// after the application has closed the WebSocket, and behind a proxy it would never fail.
+func newWebSocket(conn net.Conn) *webSocket {
+	c := &webSocket{Conn: conn, from: conn}
+	c.silence = time.AfterFunc(deadTimeout, func() {
+		if c.writing.Load() {
+			_ = conn.SetWriteDeadline(time.Now()) // it fails only after Close
+		}
+	})
+	return c
+}
+
+func (c *webSocket) Read(p []byte) (int, error) {
+	n, err := c.from.Read(p)
+	if n > 0 {
+		c.silence.Reset(deadTimeout)
+	}
+	return n, err
+}
+
 func (c *webSocket) Write(p []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if out, _ := c.frames.release(p); c.err == nil && len(out) > 0 {
+		c.silence.Reset(deadTimeout)
+		c.writing.Store(true)
 		_, c.err = c.Conn.Write(out)
+		c.writing.Store(false)
 	}
 	if c.err != nil {
 		return 0, c.err
