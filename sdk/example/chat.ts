@@ -6,6 +6,8 @@ const page = readFileSync(new URL("../chat.html", import.meta.url), "utf8");
 
 class Room extends Tenant {
   static migrations = ["CREATE TABLE message (seq INTEGER PRIMARY KEY, id TEXT NOT NULL UNIQUE, text TEXT NOT NULL)"];
+  static strictMigrations = true;
+  static onError = () => new Response("internal error", { status: 500 }); // closes only the socket that failed
   remind = this.job("remind", 60_000, (message: Message) => this.post(message));
 
   static async admit(request: Request, room: string) {

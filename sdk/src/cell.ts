@@ -1,10 +1,13 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 import { setMaxListeners } from "node:events";
-import { Database, type Tx } from "./database.js";
-import { CallError, encode, InvalidError, messageOf } from "./errors.js";
+import { setImmediate as nextTurn } from "node:timers/promises";
+import { Database, type Transaction } from "./database.js";
+import { CallError, encode, logError, messageOf } from "./errors.js";
+import { Handler } from "./handler.js";
 import { Jobs, type Start } from "./jobs.js";
 import type { Connection } from "./socket.js";
 import type { Tenant } from "./tenant.js";
+import { setRunning } from "./watchdog.js";
 
 /** A Host is tenure host, or its stand-in in a test. Each call but reopen first syncs the caller. */
 export interface Host {
@@ -19,7 +22,7 @@ export interface Host {
 export type Exchange = { erase?: boolean; ended?: boolean };
 
 /** context follows a tenant's code into its promises and timers. In admit, it has no cell. */
-export const context = new AsyncLocalStorage<{ cell?: Cell; request?: Exchange }>();
+export const context = new AsyncLocalStorage<{ cell?: Cell; request?: Exchange; handler?: Handler }>();
 
 let current: Host | undefined;
 
@@ -41,8 +44,13 @@ export class Cell {
   readonly jobs: Jobs;
   readonly sockets = new Set<Connection>();
   tenant?: Tenant;
-  /** gate resolves once the host knows of every scheduled job. The host's own gate covers the commits. */
+  /**
+   * gate resolves once the host knows of every scheduled job, and every rollback has been reported.
+   * The host's own gate covers the commits.
+   */
   gate = Promise.resolve();
+  /** reported resolves once the error of every rollback has been caught, or has failed its handler or the tenant. */
+  reported = Promise.resolve();
   #synced?: Promise<void>; // the last sync; each starts after the previous one has succeeded
   #waiting = false; // the last sync has not started, so it covers a new commit
 
@@ -50,20 +58,52 @@ export class Cell {
     readonly name: string,
     readonly epoch: string,
     path: string,
-    migrations: readonly string[],
+    readonly Class: typeof Tenant,
   ) {
     setMaxListeners(0, this.signal);
-    this.#db = new Database(path, migrations);
-    this.jobs = new Jobs(this.#db, () => (this.gate = this.sync()));
+    this.#db = this.run(() => new Database(path, Class));
+    this.jobs = new Jobs(this.#db, () => this.#hold(this.sync()));
+    if (this.migrationProblem)
+      console.error("a tenant's migrations need attention", { tenant: name, problem: this.migrationProblem });
+  }
+
+  /** migrationProblem describes a difference between the list and the database. It is empty if there is none. */
+  get migrationProblem(): string {
+    return this.#db.migrationProblem;
   }
 
   /** construct makes the instance. The caller must close the cell after an error. */
-  construct(Class: typeof Tenant): Tenant {
-    return (this.tenant = this.run(() => new Class()));
+  construct(): Tenant {
+    return (this.tenant = this.run(() => new this.Class()));
   }
 
-  run<T>(work: (tenant: Tenant) => T, request?: Exchange): T {
-    return context.run({ cell: this, request }, work, this.tenant!);
+  run<T>(work: (tenant: Tenant) => T, request?: Exchange, handler?: Handler): T {
+    const previous = setRunning(this.name);
+    try {
+      return context.run({ cell: this, request, handler }, work, this.tenant!);
+    } finally {
+      setRunning(previous);
+    }
+  }
+
+  /** handle runs a handler. Its result waits for its rollbacks, because an unhandled one closes the cell. */
+  async #handle<T>(work: (tenant: Tenant) => T | Promise<T>, handler: Handler, request?: Exchange): Promise<T> {
+    try {
+      return await this.run(work, request, handler);
+    } catch (error) {
+      handler.threw(error);
+      throw error;
+    } finally {
+      handler.end();
+      if (request) request.ended = true;
+      await this.reported;
+    }
+  }
+
+  /** hold keeps later frames at the gate until a promise has resolved. */
+  #hold(until: Promise<void>): void {
+    this.gate = this.gate.then(() => until);
+    this.gate.catch(() => {}); // sync fails the cell
   }
 
   /** check throws synchronously, so that a transaction around the operation rolls back. */
@@ -74,15 +114,28 @@ export class Cell {
   }
 
   /** transact resolves in the order of the transactions. Even an error waits, as it can reveal a commit. */
-  transact<T>(mode: "read" | "write", work: (tx: Tx) => T): Promise<T> {
+  transact<T>(mode: "read" | "write", work: (tx: Transaction) => T): Promise<T> {
     this.check(mode);
     const durable = mode === "write" ? this.sync() : (this.#synced ?? this.sync());
     try {
       const result = this.#db.transact(mode, work);
       return durable.then(() => result);
     } catch (error) {
-      return durable.then(() => Promise.reject(error));
+      if (!this.#db.usable) this.fail(error);
+      const rejection = durable.then(() => Promise.reject(error));
+      if (mode === "write") this.#awaitReport(error, durable);
+      return rejection;
     }
+  }
+
+  /**
+   * awaitReport holds output back until a rollback's rejection has had its effect. Node.js reports an
+   * unhandled rejection before the next turn of the event loop, also through async functions.
+   */
+  #awaitReport(error: unknown, durable: Promise<void>): void {
+    context.getStore()?.handler?.rolledBack(error);
+    this.reported = durable.catch(() => {}).then(() => nextTurn());
+    this.#hold(this.reported);
   }
 
   /** sync starts after the running transaction at the earliest. Concurrent writes share one. */
@@ -99,28 +152,25 @@ export class Cell {
     return this.#synced!;
   }
 
-  /** respond runs fetch or webSocketAccept, and turns an exception into a response. */
+  /** respond runs a handler of a request or a WebSocket, and turns an exception into a response. */
   async respond<T extends Response | void>(
     work: (tenant: Tenant) => T | Promise<T>,
+    handler: Handler,
     request?: Exchange,
   ): Promise<T | Response> {
     try {
-      return await this.run(work, request);
+      return await this.#handle(work, handler, request);
     } catch (error) {
       if (request) request.erase = false;
-      return this.blame(error);
-    } finally {
-      if (request) request.ended = true;
+      return this.#blame(error, handler);
     }
   }
 
-  fetch(request: Request, exchange: Exchange): Promise<Response> {
-    return this.respond(async (tenant) => {
-      const response = await tenant.fetch(request);
-      if (!response?.headers || response.bodyUsed)
-        throw new TypeError("fetch must return a Response with an unread body");
-      return response;
-    }, exchange);
+  /** fetch takes the request's body too, to recognize the errors that it causes. */
+  fetch(request: Request, body: Uint8Array, exchange: Exchange): Promise<Response> {
+    const handler = new Handler(request, body);
+    handler.watchBody(request);
+    return this.respond(async (tenant) => checkResponse("fetch", await tenant.fetch(request)), handler, exchange);
   }
 
   /** call runs a method that the tenant's class adds. Its exception is the caller's to handle. */
@@ -130,81 +180,69 @@ export class Cell {
     while (Object.getPrototypeOf(base) !== Object.prototype) base = Object.getPrototypeOf(base);
     if (typeof method !== "function" || name in base) return new Response(`no method ${name}`, { status: 501 });
     try {
-      return new Response(
-        encode("result", await this.run((tenant) => method.call(tenant, JSON.parse(json) ?? undefined))),
-      );
+      const work = (tenant: Tenant): unknown => method.call(tenant, JSON.parse(json) ?? undefined);
+      return new Response(encode("result", await this.#handle(work, new Handler())));
     } catch (error) {
+      logError("a method failed", { tenant: this.name, method: name }, error);
       return new Response(messageOf(error), { status: 500 });
     }
   }
 
   /** job makes one attempt, and reports whether it has succeeded. */
   async job(start: Start, cancelled: AbortSignal, exchange: Exchange): Promise<boolean> {
-    const failure = await this.run(
-      () =>
-        this.jobs.attempt(
-          start,
-          cancelled,
-          () => this.sync(),
-          () => !!exchange.erase,
-        ),
-      exchange,
-    );
-    exchange.ended = true;
-    if (failure === undefined) return true;
-    exchange.erase = false;
-    console.error("a job failed", {
-      tenant: this.name,
-      job: start.name,
-      key: start.key,
-      attempt: start.attempts + 1,
-      error: failure,
+    const failure = await this.jobs.attempt(start, cancelled, {
+      sync: () => this.sync(),
+      run: (work) => this.#handle(work, new Handler(), exchange),
+      erasing: () => !!exchange.erase,
     });
+    if (!failure) return true;
+    exchange.erase = false;
+    const fields = { tenant: this.name, job: start.name, key: start.key, attempt: start.attempts + 1 };
+    logError("a job failed", fields, failure.error);
     return false;
   }
 
-  /** blame reopens the tenant after an exception, unless bad input or another tenant has caused it. */
-  blame(error: unknown): Response {
-    const refusal = refusalFor(error);
+  /** blame reopens the tenant after an exception, unless the SDK or onError has a response to it. */
+  async #blame(error: unknown, handler: Handler): Promise<Response> {
+    const refusal = handler.refusalFor(error) ?? (await this.#askOnError(error, handler.request!));
     if (!refusal) this.fail(error);
-    else if (!this.signal.aborted) console.error("a request failed", { tenant: this.name, error: messageOf(error) });
+    else if (!this.signal.aborted) logError("a request failed", { tenant: this.name, status: refusal.status }, error);
     return refusal ?? new Response("internal error\n", { status: 500 });
+  }
+
+  async #askOnError(error: unknown, request: Request): Promise<Response | undefined> {
+    if (this.signal.aborted) return;
+    try {
+      const response = await this.#handle(() => this.Class.onError(error, request, this.name), new Handler());
+      return response === undefined ? undefined : checkResponse("onError", response);
+    } catch (failure) {
+      if (failure !== error) logError("onError failed", { tenant: this.name }, failure);
+    }
   }
 
   /** fail stops the tenant, whose memory may be inconsistent, and asks the host for a new instance. */
   fail(error: unknown): void {
     if (this.signal.aborted) {
-      if (!(error instanceof CallError)) console.error("code of a closed tenant failed", { tenant: this.name }, error);
+      if (!(error instanceof CallError)) logError("code of a closed tenant failed", { tenant: this.name }, error);
       return;
     }
-    console.error("reopening a tenant after an error", { tenant: this.name }, error);
-    this.close();
+    logError("reopening a tenant after an error", { tenant: this.name }, error);
+    this.close("the tenant reopens after an error");
     host()
       .reopen(this, messageOf(error))
       .catch(() => {}); // the response to the next request asks again
   }
 
-  close(): void {
+  close(reason = "the tenant is closing"): void {
     this.#db.close();
+    if (this.sockets.size) console.error("closing WebSockets", { tenant: this.name, count: this.sockets.size, reason });
     for (const socket of this.sockets) socket.abort();
     this.run(() => this.#stop.abort(new CallError(`tenant ${this.name} has closed`, 409, "unknown")));
   }
 }
 
-/** refusalFor returns the response to an exception that does not indicate a defect. */
-export function refusalFor(error: unknown): Response | undefined {
-  const refuse = (status: number, text: string) =>
-    new Response(`${text}\n`, { status, headers: status === 503 ? { "Retry-After": "1" } : {} });
-  if (error instanceof InvalidError || error instanceof SyntaxError) return refuse(400, error.message);
-  if (String(Object(error).code).startsWith("SQLITE_CONSTRAINT"))
-    return refuse(400, "the request violates a constraint");
-  if (!(error instanceof CallError)) return;
-  if (error.status === 400) return refuse(400, "invalid tenant name or argument");
-  if (error.status === 404) return refuse(404, "no such tenant");
-  return error.outcome === "done" ? refuse(500, "a call failed") : refuse(503, "unavailable; repeat the request");
-}
-
-/** rehearse migrates an empty database, so that a broken version stops before it takes any tenant. */
-export function rehearse(Class: typeof Tenant): void {
-  new Database(":memory:", Class.migrations).close();
+function checkResponse(source: string, response: Response): Response {
+  if (!response?.headers || response.bodyUsed)
+    throw new TypeError(`${source} must return a Response with an unread body`);
+  return response;
 }

@@ -1,7 +1,10 @@
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
 import type SQLite from "better-sqlite3";
 import { openFile } from "./driver.js";
 import { InvalidError } from "./errors.js";
-import { migrate } from "./schema.js";
+import { checkScripts, migrate, type Schema } from "./schema.js";
 
 /** A Value is a parameter of a query. A boolean is stored as 1 or 0. */
 export type Value = string | number | bigint | boolean | Uint8Array | null;
@@ -12,6 +15,15 @@ export interface Tx {
   sql<Row = Record<string, Value>>(text: TemplateStringsArray, ...values: Value[]): Row[];
   /** query is like sql, for a statement that is built at run time, with ? for each value. */
   query<Row = Record<string, Value>>(text: string, ...values: Value[]): Row[];
+}
+
+/** A Transaction is what read and write pass to their function. */
+export interface Transaction extends Tx {
+  /**
+   * db is the better-sqlite3 connection, for an ORM. Its statements belong to the transaction, and
+   * it can change the database only inside write.
+   */
+  readonly db: SQLite.Database;
 }
 
 /** toColumn converts an integer, which the driver would store as a float, and in a TEXT column as "1.0". */
@@ -35,27 +47,53 @@ function fromColumns(row: Record<string, unknown>): unknown {
   return row;
 }
 
+const warnedColumns = new Set<string>();
+
+/** warnOfMergedColumns logs each name once that a result has twice, because a row keeps only the last. */
+function warnOfMergedColumns(statement: SQLite.Statement): SQLite.Statement {
+  const names = statement.reader ? statement.columns().map((column) => column.name) : [];
+  const column = names.find((name, i) => names.indexOf(name) < i && !warnedColumns.has(name));
+  if (column === undefined) return statement;
+  warnedColumns.add(column);
+  console.error("a query returns two columns of one name, and its rows have only the last; rename one with AS", {
+    column,
+    sql: statement.source.slice(0, 200),
+  });
+  return statement;
+}
+
 /** A Database runs synchronous transactions, so no other work of the process can interleave with one. */
 export class Database {
   readonly #db: SQLite.Database;
   readonly #prepared = new WeakMap<TemplateStringsArray, SQLite.Statement>();
+  #lent = false; // the app has the connection, so it is read-only outside write
+  /** migrationProblem is empty unless the database's migrations differ from the list. */
+  readonly migrationProblem: string;
 
-  constructor(path: string, migrations: readonly string[]) {
+  constructor(path: string, schema: Schema) {
     this.#db = openFile(path);
     try {
       this.#db.pragma("synchronous = OFF"); // the file is only a cache
-      migrate(this.#db, migrations);
+      refuseAsync(schema.beforeMigrations?.(this.#db), "beforeMigrations cannot be async");
+      this.migrationProblem = migrate(this.#db, schema);
+      this.#lent = schema.beforeMigrations !== undefined;
+      this.#allowWrites(false);
     } catch (error) {
       this.close();
       throw error;
     }
   }
 
+  /** usable is false once the app has closed the connection, or has kept a transaction from ending. */
+  get usable(): boolean {
+    return this.#db.open && !this.#db.inTransaction;
+  }
+
   get inTransaction(): boolean {
     return this.#db.inTransaction;
   }
 
-  transact<T>(mode: "read" | "write", work: (tx: Tx) => T): T {
+  transact<T>(mode: "read" | "write", work: (tx: Transaction) => T): T {
     let ended = false;
     const check = () => {
       // SQLite itself ends a transaction after some errors, and would then commit each statement.
@@ -70,34 +108,81 @@ export class Database {
       const rows = statement.reader ? statement.safeIntegers().all(parameters) : [];
       return (rows as Record<string, unknown>[]).map(fromColumns) as Row[];
     };
-    const tx: Tx = {
-      sql: (text, ...values) => run(this.#prepare(text), values),
-      query: (text, ...values) => run(this.#db.prepare(text), values),
+    const lend = () => {
+      check();
+      const first = !this.#lent;
+      this.#lent = true;
+      if (first && mode === "read") this.#allowWrites(false);
+      return this.#db;
     };
-    this.#db.exec(mode === "write" ? "BEGIN IMMEDIATE" : "BEGIN");
+    const tx: Transaction = {
+      sql: (text, ...values) => run(this.#prepare(text), values),
+      query: (text, ...values) => run(warnOfMergedColumns(this.#db.prepare(text)), values),
+      get db() {
+        return lend();
+      },
+    };
     try {
+      if (mode === "write") this.#allowWrites(true);
+      this.#db.exec(mode === "write" ? "BEGIN IMMEDIATE" : "BEGIN");
       const result = work(tx);
-      if (result instanceof Promise) {
-        result.catch(() => {}); // it fails at its next use of tx
-        throw new TypeError("a transaction cannot be async; await before or after it");
-      }
+      refuseAsync(
+        result,
+        "a transaction cannot be async; await before or after it, and end an ORM's query with run or all",
+      );
       check();
       this.#db.exec("COMMIT");
       return result;
     } finally {
       ended = true;
       if (this.#db.inTransaction) this.#db.exec("ROLLBACK");
+      if (mode === "write") this.#allowWrites(false);
     }
+  }
+
+  /** allowWrites does nothing until the connection is lent, because the pragma recompiles every statement. */
+  #allowWrites(allowed: boolean): void {
+    if (this.#lent) this.#db.exec(`PRAGMA query_only = ${!allowed}`);
   }
 
   #prepare(text: TemplateStringsArray): SQLite.Statement {
     if (!Array.isArray(text)) throw new TypeError("tx.sql is a template tag; write tx.sql`...` without parentheses");
-    const statement = this.#prepared.get(text) ?? this.#db.prepare(text.join("?"));
+    const statement = this.#prepared.get(text) ?? warnOfMergedColumns(this.#db.prepare(text.join("?")));
     this.#prepared.set(text, statement);
     return statement;
   }
 
   close(): void {
-    this.#db.close();
+    try {
+      this.#db.close();
+    } catch {
+      // The driver cannot close a connection with an unfinished iterator. It must still hold no lock.
+      this.#db.unsafeMode().exec(`${this.#db.inTransaction ? "ROLLBACK;" : ""} PRAGMA query_only = true`);
+    }
   }
+}
+
+/** refuseAsync also refuses an ORM's query that has not run, which await would run outside the transaction. */
+function refuseAsync(result: unknown, message: string): void {
+  if (result instanceof Promise) result.catch(() => {}); // it fails at its next use of tx
+  if (typeof Object(result).then === "function") throw new TypeError(message);
+}
+
+/** rehearse migrates an empty database, so that a broken version stops before it takes any tenant. */
+export function rehearse(schema: Schema): void {
+  checkScripts(schema);
+  const directory = mkdtempSync(join(tmpdir(), "tenure-rehearsal-"));
+  try {
+    const path = join(directory, "empty.db");
+    createFile(path);
+    new Database(path, schema).close();
+  } finally {
+    rmSync(directory, { recursive: true });
+  }
+}
+
+/** createFile creates a database in WAL mode, as the host does. */
+function createFile(path: string): void {
+  writeFileSync(path, "");
+  openFile(path).exec("PRAGMA synchronous = OFF; PRAGMA journal_mode = WAL").close();
 }

@@ -2,25 +2,33 @@
 import { createRequire } from "node:module";
 import SQLite from "better-sqlite3";
 
-const { version } = createRequire(import.meta.url)("better-sqlite3/package.json") as { version: string };
-
 /** Version 13 needs Node-API 10. Without it, loading the addon ends the process with SIGSEGV. */
-const newestUsable = Number(process.versions.napi) < 10 ? 12 : 13;
+const supports13 = Number(process.versions.napi) >= 10;
+const unusable = !supports13 && driverVersion() >= 13;
 
 /** openFile opens a database that exists. If the driver cannot work, the error names the fix. */
 export function openFile(path: string): SQLite.Database {
-  const driver = `better-sqlite3 ${version}`;
-  if (parseInt(version) > newestUsable) {
+  const node = `Node.js ${process.versions.node}`;
+  if (unusable) {
     throw new Error(
-      `${driver} does not run on Node.js ${process.versions.node}; use Node.js 22.14 or later, or run "npm install better-sqlite3@12"`,
+      `better-sqlite3 13 does not run on ${node}; use Node.js 22.14 or later, or run "npm install better-sqlite3@12"`,
     );
   }
   try {
     return new SQLite(path, { fileMustExist: true });
   } catch (cause) {
     if (!isAddonError(cause)) throw cause;
-    const fix = newestUsable === 13 ? "npm install better-sqlite3@13" : "npm rebuild better-sqlite3";
-    throw new Error(`${driver} has no addon for Node.js ${process.versions.node}; run "${fix}"`, { cause });
+    const fix = supports13 ? "npm install better-sqlite3@13" : "npm rebuild better-sqlite3";
+    throw new Error(`better-sqlite3 has no addon for ${node}; run "${fix}"`, { cause });
+  }
+}
+
+/** driverVersion returns the major version, or 0 in a bundle that cannot resolve the package. */
+function driverVersion(): number {
+  try {
+    return parseInt(createRequire(import.meta.url)("better-sqlite3/package.json").version);
+  } catch {
+    return 0;
   }
 }
 

@@ -30,6 +30,11 @@ export function messageOf(error: unknown): string {
   return typeof message === "string" ? message : inspect(message);
 }
 
+/** logError logs an error with its stack, and with the causes that fetch and other libraries nest in it. */
+export function logError(message: string, fields: Record<string, string | number>, error: unknown): void {
+  console.error(message, fields, inspect(error, { depth: 4 }));
+}
+
 export const maxJSONBytes = 1 << 20;
 
 /** encode returns JSON, and refuses the values that would not come back as they were. */

@@ -13,7 +13,8 @@ export function toRequest(req: IncomingMessage, init: RequestInit = {}, target =
     .flatMap(([name, values = []]) => values.map((value): [string, string] => [name, value]));
   const method = init.method ?? req.method;
   const body = method === "GET" || method === "HEAD" ? null : init.body;
-  const url = target?.startsWith("/") ? `http://${req.headers.host}${target}` : String(target);
+  const scheme = /^https\b/i.test(String(req.headers["x-forwarded-proto"])) ? "https" : "http";
+  const url = target?.startsWith("/") ? `${scheme}://${req.headers.host}${target}` : String(target);
   try {
     return new Request(url, { ...init, method, headers, body });
   } catch {

@@ -1,6 +1,6 @@
-export type { Tx, Value } from "./database.js";
+export type { Transaction, Tx, Value } from "./database.js";
 export { CallError, InvalidError } from "./errors.js";
 export type { Job } from "./jobs.js";
 export { serve } from "./server.js";
-export type { Socket } from "./socket.js";
+export { drained, type Socket } from "./socket.js";
 export { Tenant, type Remote } from "./tenant.js";

@@ -24,6 +24,16 @@ export type Start = { id: number; name: string; key: string; attempts: number; t
 /** A Report is what the host must know of a tenant's jobs. */
 export type Report = { alarm: number | null; failing: string };
 
+/** A Runner is what an attempt needs from its tenant. */
+export interface Runner {
+  /** sync makes the start durable. */
+  sync(): Promise<void>;
+  /** run runs the job's function as the tenant's code. */
+  run(work: () => unknown): Promise<unknown>;
+  /** erasing reports whether the job has deleted its tenant. */
+  erasing(): boolean;
+}
+
 type Kind = { timeout: number; run: (arg: never, signal: AbortSignal) => unknown };
 
 /** Jobs has a tenant's kinds of jobs, and decides which jobs start. */
@@ -61,12 +71,10 @@ export class Jobs {
 
   /** report never repeats the time of a dispatch, which the fleet would take for a lack of progress. */
   report(): Report {
-    const [{ due, failing }] = this.db.transact(
-      "read",
-      (tx) => tx.sql`SELECT (SELECT min(due) FROM _tenure_jobs) AS due,
-      coalesce((SELECT 'job ' || name || ' ' || quote(substr(key, 1, 64)) || ', attempt ' || attempts || ': ' || error
-        FROM _tenure_jobs WHERE error IS NOT NULL ORDER BY id LIMIT 1), '') AS failing`,
-    ) as [{ due: number | null; failing: string }];
+    const { due, failing } = this.db.transact("read", (tx) => ({
+      due: tx.sql<{ due: number | null }>`SELECT min(due) AS due FROM _tenure_jobs`[0]!.due,
+      failing: describeFailing(tx),
+    }));
     const clockWentBack = this.#dispatched > Date.now();
     return { alarm: due === null || clockWentBack ? due : Math.max(due, this.#quietUntil), failing };
   }
@@ -93,15 +101,10 @@ export class Jobs {
   }
 
   /**
-   * attempt runs a job if it is still due, and returns its failure. sync must make the start durable.
+   * attempt runs a job if it is still due, and returns its failure.
    * The row of a job that is erasing its tenant stays, so that a failed deletion is repeated.
    */
-  async attempt(
-    start: Start,
-    stop: AbortSignal,
-    sync: () => Promise<void>,
-    erasing: () => boolean,
-  ): Promise<string | undefined> {
+  async attempt(start: Start, stop: AbortSignal, runner: Runner): Promise<{ error: unknown } | undefined> {
     const { id, name, attempts } = start;
     const retryAt = () => Date.now() + Math.min(2 ** Math.max(attempts, 0), 3600) * 1000;
     if (!fits(start, [...this.#running])) return;
@@ -114,12 +117,18 @@ export class Jobs {
     if (!row) return;
     this.#running.add(start);
     try {
-      await sync();
-      const failure = await this.#run(name, row.arg, stop).then(() => undefined, messageOf);
+      await runner.sync();
+      const failure = await runner
+        .run(() => this.#run(name, row.arg, stop))
+        .then(
+          () => undefined,
+          (error: unknown) => ({ error }),
+        );
       this.db.transact("write", (tx) => {
-        if (failure !== undefined)
-          tx.sql`UPDATE _tenure_jobs SET due = ${retryAt()}, error = substr(${failure}, 1, 1000) WHERE id = ${id}`;
-        else if (!erasing()) tx.sql`DELETE FROM _tenure_jobs WHERE id = ${id}`;
+        if (failure) {
+          const message = messageOf(failure.error);
+          tx.sql`UPDATE _tenure_jobs SET due = ${retryAt()}, error = substr(${message}, 1, 1000) WHERE id = ${id}`;
+        } else if (!runner.erasing()) tx.sql`DELETE FROM _tenure_jobs WHERE id = ${id}`;
       });
       return failure;
     } finally {
@@ -131,17 +140,32 @@ export class Jobs {
     const kind = this.#kinds.get(name);
     if (!kind) throw new Error("this version of the app does not declare the job");
     stop.throwIfAborted();
-    const expiry = new AbortController();
+    const expiry = new AbortController(); // some versions of Node.js collect the signal of AbortSignal.any
+    const cancel = () => expiry.abort(stop.reason);
+    stop.addEventListener("abort", cancel);
     const timer = setTimeout(
       () => expiry.abort(new Error(`the job exceeded its timeout of ${kind.timeout} ms`)),
       kind.timeout,
     );
     try {
-      await kind.run(JSON.parse(arg) as never, AbortSignal.any([stop, expiry.signal]));
+      await kind.run(JSON.parse(arg) as never, expiry.signal);
     } finally {
       clearTimeout(timer);
+      stop.removeEventListener("abort", cancel);
     }
   }
+}
+
+/** describeFailing names the first failing jobs, and counts the others up to a limit. */
+function describeFailing(tx: Tx): string {
+  const named = tx.sql<{ text: string }>`
+    SELECT 'job ' || name || ' ' || quote(substr(key, 1, 64)) || ', attempt ' || attempts || ': ' || error AS text
+    FROM _tenure_jobs WHERE error IS NOT NULL ORDER BY id LIMIT 3`.map((row) => row.text);
+  if (named.length < 3) return named.join("; ");
+  const { more } = tx.sql<{ more: number }>`
+    SELECT count(*) AS more FROM (SELECT 1 FROM _tenure_jobs WHERE error IS NOT NULL LIMIT 1000 OFFSET 3)`[0]!;
+  const shortened = named.map((text) => [...text].slice(0, 350).join("")); // the host keeps 1,200 characters
+  return [...shortened, ...(more ? [`and ${more} more in _tenure_jobs`] : [])].join("; ");
 }
 
 function fits(job: Start, others: Start[]): boolean {

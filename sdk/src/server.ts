@@ -1,24 +1,34 @@
 // The application's side of the host protocol: see docs/guides/host.md.
+import { subscribe } from "node:diagnostics_channel";
 import { rmSync } from "node:fs";
-import { createServer, type IncomingMessage, ServerResponse } from "node:http";
+import { type ClientRequest, createServer, type IncomingMessage, ServerResponse } from "node:http";
 import type { Socket } from "node:net";
-import { type WebSocket, WebSocketServer } from "ws";
-import { Cell, context, type Exchange, refusalFor, rehearse, setHost } from "./cell.js";
+import { WebSocketServer } from "ws";
+import { Cell, context, type Exchange, setHost } from "./cell.js";
 import { connect, jobHeaders } from "./client.js";
-import { maxJSONBytes, messageOf } from "./errors.js";
+import { rehearse } from "./database.js";
+import { logError, maxJSONBytes, messageOf } from "./errors.js";
+import { Handler } from "./handler.js";
 import { header, readBody, send, toRequest } from "./http.js";
 import type { Start } from "./jobs.js";
-import { Connection } from "./socket.js";
 import type { Tenant } from "./tenant.js";
+import { startWatchdog } from "./watchdog.js";
+import { WebSocketWire } from "./wire.js";
 
-const maxUnsentBytes = 16 << 20; // for each WebSocket
+const disconnects = [
+  "ECONNRESET",
+  "EPIPE",
+  "ERR_STREAM_PREMATURE_CLOSE",
+  "ERR_STREAM_DESTROYED",
+  "ERR_STREAM_UNABLE_TO_PIPE",
+];
 const status = (code: number) => new Response(null, { status: code });
 const decoded = (req: IncomingMessage, name: string) => decodeURIComponent(header(req, name));
 const reopen = (res: ServerResponse) => send(res, status(409), { "Tenure-Then": "reopen" });
 
 /** serve runs a tenant class under tenure host. It throws unless all migrations succeed on an empty database. */
 export function serve(Class: typeof Tenant): void {
-  const { TENURE_SOCKET, TENURE_HOST_SOCKET } = process.env;
+  const { TENURE_SOCKET, TENURE_HOST_SOCKET, TENURE_WATCHDOG_SOCKET } = process.env;
   if (!TENURE_SOCKET || !TENURE_HOST_SOCKET) {
     throw new Error(
       "TENURE_HOST_SOCKET is not set; run this program with Tenure 0.4 or later: tenure host NAME -- node FILE",
@@ -27,6 +37,8 @@ export function serve(Class: typeof Tenant): void {
   rehearse(Class);
   setHost(connect(TENURE_HOST_SOCKET));
   containErrors();
+  noteOutsideCalls(TENURE_HOST_SOCKET);
+  if (TENURE_WATCHDOG_SOCKET) startWatchdog(TENURE_WATCHDOG_SOCKET, () => context.getStore()?.cell?.name ?? "");
   const app = new Server(Class);
   // The host limits the time of requests, and closes idle connections.
   const server = createServer({ requestTimeout: 0, keepAliveTimeout: 0, maxHeaderSize: 1 << 20 }, (req, res) => {
@@ -48,8 +60,8 @@ function containErrors(): void {
   const contain = (error: unknown) => {
     const origin = context.getStore();
     if (origin?.cell) return origin.cell.fail(error);
-    if (origin) return console.error("work that admit started has failed", error);
-    console.error("exiting after an error outside any tenant", error);
+    if (origin) return logError("work that admit started has failed", {}, error);
+    logError("exiting after an error outside any tenant", {}, error);
     process.exit(1);
   };
   process.on("uncaughtException", contain).on("unhandledRejection", contain);
@@ -57,19 +69,37 @@ function containErrors(): void {
   globalThis.queueMicrotask = (task) => void Promise.resolve().then(() => task());
 }
 
-function recover(res: ServerResponse, error: unknown): void {
-  if (res.destroyed && Object(error).code) return; // the host has disconnected
-  console.error("a request failed", { tenant: decoded(res.req, "tenant"), call: header(res.req, "control") }, error);
+/** noteOutsideCalls marks a handler that uses fetch or package http, other than to call the host. */
+function noteOutsideCalls(hostSocket: string): void {
+  const note = () => {
+    const handler = context.getStore()?.handler;
+    if (handler) handler.calledOut = true;
+  };
+  subscribe("undici:request:create", note);
+  subscribe("http.client.request.start", (message) => {
+    const { request } = message as { request: ClientRequest & { socketPath?: string } };
+    if (request.socketPath !== hostSocket) note();
+  });
+}
+
+function recover(res: ServerResponse, error: unknown, handler = new Handler()): void {
+  const { code, name } = Object(error) as { code?: string; name?: string };
+  if (res.destroyed && (disconnects.includes(String(code)) || name === "AbortError")) return; // the host has disconnected
+  logError("a request failed", { tenant: decoded(res.req, "tenant"), call: header(res.req, "control") }, error);
   if (res.headersSent) return void res.destroy();
   for (const name of res.getHeaderNames()) res.removeHeader(name);
   // Only admit sends the body of a control call's response to a client.
   const text = ["", "admit"].includes(header(res.req, "control")) ? undefined : messageOf(error);
-  send(res, (!text && refusalFor(error)) || new Response(text ?? "internal error\n", { status: 500 })).catch(() => {});
+  send(res, (!text && handler.refusalFor(error)) || new Response(text ?? "internal error\n", { status: 500 })).catch(
+    () => {},
+  );
 }
 
 class Server {
   readonly #cells = new Map<string, Cell>();
   readonly #webSockets: WebSocketServer;
+  /** A Request's signal stops working once the Request is collected, so each lives as long as its response. */
+  readonly #requests = new WeakMap<ServerResponse, Request>();
 
   constructor(readonly Class: typeof Tenant) {
     this.#webSockets = new WebSocketServer({ noServer: true, clientTracking: false, maxPayload: Class.maxBodyBytes });
@@ -81,19 +111,13 @@ class Server {
     switch (call) {
       case "hello":
         return send(res, status(204), { "Tenure-Protocol": "1", "Tenure-Features": "admit, call, create, keep-alive" });
-      case "admit": {
-        const request = toRequest(req, { method: header(req, "method") }, header(req, "uri"));
-        const refusal = await context.run({}, () => this.Class.admit(request, name));
-        if (refusal === undefined) return send(res, status(204));
-        if (!refusal?.headers) throw new TypeError("admit must return a Response or nothing");
-        return send(res, refusal.status === 204 ? new Response(null, { headers: refusal.headers }) : refusal); // 204 would admit
+      case "admit":
+        return this.#admit(name, req, res);
+      case "open": {
+        const cell = await this.#open(name, header(req, "epoch"), decoded(req, "database"));
+        const problem = cell.migrationProblem && { "Tenure-Migrations": encodeURIComponent(cell.migrationProblem) };
+        return send(res, status(204), { ...jobHeaders(cell), ...problem });
       }
-      case "open":
-        return send(
-          res,
-          status(204),
-          jobHeaders(await this.#open(name, header(req, "epoch"), decoded(req, "database"))),
-        );
       case "close":
         this.#cells.get(name)?.close();
         this.#cells.delete(name);
@@ -115,11 +139,24 @@ class Server {
     }
   }
 
+  async #admit(name: string, req: IncomingMessage, res: ServerResponse): Promise<void> {
+    const request = toRequest(req, { method: header(req, "method") }, header(req, "uri"));
+    const handler = new Handler(request);
+    try {
+      const refusal = await context.run({ handler }, () => this.Class.admit(request, name));
+      if (refusal === undefined) return await send(res, status(204));
+      if (!refusal?.headers) throw new TypeError("admit must return a Response or nothing");
+      await send(res, refusal.status === 204 ? new Response(null, { headers: refusal.headers }) : refusal); // 204 would admit
+    } catch (error) {
+      recover(res, error, handler);
+    }
+  }
+
   async #open(name: string, epoch: string, path: string): Promise<Cell> {
     if (!path) throw new Error("the SDK needs a database; remove --no-database");
-    const cell = new Cell(name, epoch, path, this.Class.migrations);
+    const cell = new Cell(name, epoch, path, this.Class);
     try {
-      cell.construct(this.Class);
+      cell.construct();
       await cell.run((tenant) => tenant.open());
       cell.signal.throwIfAborted();
     } catch (error) {
@@ -156,7 +193,9 @@ class Server {
     } else if (call === "call") {
       response = await cell.call(decoded(req, "method"), body.toString());
     } else if (call === "") {
-      response = await cell.fetch(toRequest(req, { body: body.length ? body : null, signal: cancel.signal }), exchange);
+      const request = toRequest(req, { body: body.length ? body : null, signal: cancel.signal });
+      this.#requests.set(res, request);
+      response = await cell.fetch(request, body, exchange);
     } else if (call !== "alarm") {
       response = status(501);
     }
@@ -169,7 +208,7 @@ class Server {
     };
     const known = cell.gate; // these headers report its jobs
     await send(res, response, orders, async () => {
-      if (cell.gate !== known) await cell.gate;
+      await (cell.gate === known ? cell.reported : cell.gate);
       cell.signal.throwIfAborted();
     });
   }
@@ -179,27 +218,13 @@ class Server {
     const cell = this.#find(req);
     if (!cell) return reopen(res);
     const request = toRequest(req);
-    const refusal = await cell.respond((tenant) => tenant.webSocketAccept(request));
+    const refusal = await cell.respond((tenant) => tenant.webSocketAccept(request), new Handler(request));
     await cell.gate.catch(() => {});
     if (cell.signal.aborted) return reopen(res);
     if (refusal !== undefined) return send(res, refusal);
     res.detachSocket(req.socket);
-    this.#webSockets.handleUpgrade(req, req.socket, head, (ws) => attach(cell, ws, request));
+    this.#webSockets.handleUpgrade(req, req.socket, head, (ws) => new WebSocketWire(cell, ws, req.socket, request));
   }
-}
-
-function attach(cell: Cell, ws: WebSocket, request: Request): void {
-  const close = (code: number, reason?: string) => ws.close(code, reason);
-  const send = (data: string | Uint8Array) => (ws.bufferedAmount > maxUnsentBytes ? ws.terminate() : ws.send(data));
-  const connection = new Connection(cell, { send, close }, request);
-  let unhandled = 0;
-  ws.on("error", () => {}); // ws closes the connection with the right code
-  ws.on("close", (code) => void connection.closed(code));
-  ws.on("message", async (data: Buffer, binary) => {
-    if (unhandled++ > 0) ws.pause(); // a fast client waits in its own buffers
-    await connection.received(binary ? data : data.toString());
-    if (--unhandled === 0) ws.resume();
-  });
 }
 
 function formatStart(start: Start): string {

@@ -1,6 +1,7 @@
+import type SQLite from "better-sqlite3";
 import { type Cell, context, host } from "./cell.js";
-import type { Tx } from "./database.js";
-import { encode } from "./errors.js";
+import type { Transaction } from "./database.js";
+import { CallError, encode } from "./errors.js";
 import type { Job } from "./jobs.js";
 import type { Socket } from "./socket.js";
 
@@ -18,6 +19,11 @@ export type Remote<T> = {
 export class Tenant {
   /** Each script runs once per tenant, in a transaction. Only append to the list. */
   static migrations: readonly string[] = [];
+  /**
+   * strictMigrations refuses to open a tenant that has run another script than the list has, and to
+   * start with a script that has a Down section. Otherwise the log and the status only report them.
+   */
+  static strictMigrations = false;
   /** The limit of a request's body and of a WebSocket message. */
   static maxBodyBytes = 1 << 20;
 
@@ -27,9 +33,22 @@ export class Tenant {
    */
   static admit(_request: Request, _name: string): Awaitable<Response | void> {}
 
+  /**
+   * beforeMigrations prepares each new connection, for example by loading an extension or by defining
+   * a function. It also runs for an empty database at startup, and cannot be async.
+   */
+  static beforeMigrations?(db: SQLite.Database): void;
+
+  /**
+   * onError sees an exception of fetch or of a WebSocket's handler that would reopen the tenant. If it
+   * returns a Response, the tenant continues: a request gets the response, and a WebSocket closes with
+   * its text as the reason. The SDK logs the error in any case.
+   */
+  static onError(_error: unknown, _request: Request, _name: string): Awaitable<Response | void> {}
+
   /** create creates a tenant, unless it exists. Nothing else does. After an error, call it again. */
   static create(name: string): Promise<void> {
-    return host().create(caller(), name);
+    return callHost((from) => host().create(from, name));
   }
 
   /**
@@ -37,8 +56,7 @@ export class Tenant {
    * A tenant can delete itself in fetch or in a job. That takes effect when the function has returned.
    */
   static delete(name: string): Promise<void> {
-    const from = caller();
-    if (from?.name !== name) return host().delete(from, name);
+    if (caller()?.name !== name) return callHost((from) => host().delete(from, name));
     const request = context.getStore()?.request;
     if (!request || request.ended) throw new Error("a tenant can delete itself only during fetch or a job");
     request.erase = true;
@@ -54,9 +72,8 @@ export class Tenant {
       (method: string) =>
       (...args: unknown[]) => {
         if (args.length > 1) throw new TypeError(`call ${method}: a method takes at most one argument`);
-        return host()
-          .call(caller(), name, method, encode("argument", args[0]))
-          .then((json) => JSON.parse(json));
+        const argument = encode("argument", args[0]);
+        return callHost((from) => host().call(from, name, method, argument)).then((json) => JSON.parse(json));
       };
     return new Proxy(
       {},
@@ -102,7 +119,7 @@ export class Tenant {
   webSocketClose(_socket: Socket, _code: number): Awaitable<void> {}
 
   /** read runs a read-only transaction immediately, and resolves once all that it saw is durable. */
-  read<T>(read: (tx: Tx) => NotAsync<T>): Promise<T> {
+  read<T>(read: (tx: Transaction) => NotAsync<T>): Promise<T> {
     return this.#cell.transact("read", read) as Promise<T>;
   }
 
@@ -110,7 +127,7 @@ export class Tenant {
    * write runs a transaction immediately, and resolves once that is durable. An exception rolls it
    * back. After a CallError, the commit may or may not survive.
    */
-  write<T>(change: (tx: Tx) => NotAsync<T>): Promise<T> {
+  write<T>(change: (tx: Transaction) => NotAsync<T>): Promise<T> {
     return this.#cell.transact("write", change) as Promise<T>;
   }
 
@@ -135,6 +152,18 @@ export class Tenant {
       throw new Error(`declare job "${name}": it must be a field of the class, or a new instance would not know it`);
     return this.#cell.jobs.declare(name, timeoutMs, run);
   }
+}
+
+/** callHost makes a call, unless an unhandled rollback closes the calling tenant first. */
+function callHost<T>(call: (from: Cell | undefined) => Promise<T>): Promise<T> {
+  const from = caller();
+  if (!from) return call(from);
+  const withdrawn = context.getStore()?.handler?.mark();
+  return from.reported.then(() => {
+    from.signal.throwIfAborted();
+    if (withdrawn?.()) throw new CallError("an earlier write has rolled back", 409, "not-executed");
+    return call(from);
+  });
 }
 
 /** caller returns the tenant whose code is running, if any. */

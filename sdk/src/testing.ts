@@ -2,8 +2,10 @@ import { existsSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import FakeTimers from "@sinonjs/fake-timers";
-import { Cell, context, type Exchange, type Host, rehearse, setHost } from "./cell.js";
+import { Cell, context, type Exchange, type Host, setHost } from "./cell.js";
+import { rehearse } from "./database.js";
 import { CallError } from "./errors.js";
+import { Handler } from "./handler.js";
 import type { Start } from "./jobs.js";
 import { Connection } from "./socket.js";
 import type { Tenant } from "./tenant.js";
@@ -45,10 +47,10 @@ export function test(Class: typeof Tenant): TestApp {
   function open(name: string): Promise<Cell> {
     if (!existsSync(path(name))) return Promise.reject(new CallError(`no tenant ${name}`, 404, "not-executed"));
     if (!cells.has(name)) {
-      const cell = new Cell(name, String(++epoch), path(name), Class.migrations);
+      const cell = new Cell(name, String(++epoch), path(name), Class);
       live.add(cell);
       cell.signal.addEventListener("abort", () => live.delete(cell) && cells.delete(name));
-      const opening = (async () => cell.construct(Class))().then(() => cell.run((tenant) => tenant.open()));
+      const opening = (async () => cell.construct())().then(() => cell.run((tenant) => tenant.open()));
       cells.set(
         name,
         opening.then(
@@ -106,7 +108,14 @@ export function test(Class: typeof Tenant): TestApp {
     return refusal ?? (existsSync(path(name)) ? open(name) : new Response("no such tenant\n", { status: 404 }));
   }
 
+  /** reopenAfter treats an unhandled rejection as serve does, and leaves reporting it to the test runner. */
+  function reopenAfter(error: unknown): void {
+    context.getStore()?.cell?.fail(error);
+    if (process.listenerCount("unhandledRejection") === 1) throw error;
+  }
+
   setHost(host);
+  process.on("unhandledRejection", reopenAfter);
   const directory = mkdtempSync(join(tmpdir(), "tenure-test-"));
   const clock = FakeTimers.install({
     now: Date.UTC(2000, 0),
@@ -120,10 +129,11 @@ export function test(Class: typeof Tenant): TestApp {
     skip: (ms) => (closeAll(), sleep(ms)),
     async fetch(name, target = "/", init) {
       const request = new Request(new URL(target, "http://localhost"), init);
+      const body = new Uint8Array(request.body ? await request.clone().arrayBuffer() : []);
       const cell = await enter(name, request);
       if (!(cell instanceof Cell)) return cell;
       const exchange: Exchange = {};
-      const response = await cell.fetch(request, exchange);
+      const response = await cell.fetch(request, body, exchange);
       if (cell.signal.aborted) return new Response("the tenant is reopening\n", { status: 503 });
       if (exchange.erase) await host.delete(undefined, name);
       return response;
@@ -132,7 +142,8 @@ export function test(Class: typeof Tenant): TestApp {
       const request = new Request(new URL(target, "http://localhost"), init);
       request.headers.set("Upgrade", "websocket");
       const cell = await enter(name, request);
-      const refusal = cell instanceof Cell ? await cell.respond((tenant) => tenant.webSocketAccept(request)) : cell;
+      const accept = (tenant: Tenant) => tenant.webSocketAccept(request);
+      const refusal = cell instanceof Cell ? await cell.respond(accept, new Handler(request)) : cell;
       if (refusal) throw new CallError(await refusal.text(), refusal.status, "not-executed");
       const client: TestSocket = {
         received: [],
@@ -144,7 +155,12 @@ export function test(Class: typeof Tenant): TestApp {
       };
       const connection: Connection = new Connection(
         cell as Cell,
-        { send: (data) => client.closeCode ?? client.received.push(data), close: hangUp },
+        {
+          send: (data) => client.closeCode ?? client.received.push(data),
+          drained: async () => !client.closeCode,
+          close: hangUp,
+          abort: hangUp,
+        },
         request,
       );
       await sleep(0);
@@ -153,6 +169,7 @@ export function test(Class: typeof Tenant): TestApp {
     close() {
       closeAll();
       clock.uninstall();
+      process.off("unhandledRejection", reopenAfter);
       setHost(undefined);
       rmSync(directory, { recursive: true });
     },

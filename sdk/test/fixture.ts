@@ -1,8 +1,9 @@
 // The application of the tests that use processes. Its table and its job "remind" are those of the
 // Go program in examples/sqlite/reminders.
 import { once } from "node:events";
+import { setTimeout as delay } from "node:timers/promises";
 import { Hono } from "hono";
-import { CallError, serve, type Socket, Tenant } from "tenure-sdk";
+import { CallError, drained, serve, type Socket, Tenant } from "tenure-sdk";
 
 const boom = (): never => {
   throw new Error("boom");
@@ -14,6 +15,19 @@ const crashes: Record<string, () => unknown> = {
   object: () => void Promise.reject(Object.create(null)), // it has no toString
   tick: () => process.nextTick(boom),
 };
+
+const spin = (): never => {
+  for (;;);
+};
+const blocks: Record<string, (user: User) => unknown> = {
+  handler: spin,
+  promise: () => delay(1).then(spin),
+  timer: () => setTimeout(spin),
+  sql: (user) => user.read((tx) => tx.sql`WITH r (n) AS (SELECT 1 UNION ALL SELECT n FROM r) SELECT count(*) FROM r`),
+  shared: () => (spinInSharedTimer = true),
+};
+let spinInSharedTimer = false;
+setInterval(() => spinInSharedTimer && (console.log("spinning"), spin()), 50).unref();
 
 const router = new Hono<{ Bindings: User }>()
   .basePath("/:user")
@@ -54,6 +68,23 @@ const router = new Hono<{ Bindings: User }>()
     };
     return new Response(new ReadableStream({ start, cancel: () => console.log("stream cancelled") }));
   })
+  .post("/block/:how", async (c) => (await blocks[c.req.param("how")]!(c.env), c.text("ok")))
+  .post("/url", (c) => c.text(c.req.url))
+  .post("/unawaited", (c) => (void c.env.rollBack(), c.text("saved")))
+  .post("/unawaited-stream", (c) => {
+    const pull = (stream: ReadableStreamDefaultController) => {
+      void c.env.rollBack();
+      stream.enqueue(Buffer.from("saved"));
+      stream.close();
+    };
+    return new Response(new ReadableStream({ pull }, { highWaterMark: 0 }));
+  })
+  .post("/unawaited-call", async (c) => (void c.env.rollBack(), await User.create("b"), c.text("saved")))
+  .post("/signal", (c) => {
+    c.req.raw.signal.addEventListener("abort", () => console.log("signal aborted"));
+    return new Response(new ReadableStream());
+  })
+  .post("/gc", async (c) => (gc!(), await delay(10), gc!(), c.text("ok")))
   .post("/bytes/:count", (c) => c.text("x".repeat(Number(c.req.param("count")))))
   .post("/wrong-length", () => new Response("zoë", { headers: { "Content-Length": "3" } }))
   .post("/farewell", (c) => {
@@ -98,6 +129,10 @@ class User extends Tenant {
     return this.name;
   }
 
+  async rollBack() {
+    await this.write(boom);
+  }
+
   fetch(request: Request): Response | Promise<Response> {
     if (request.url.endsWith("/events"))
       // Hono would drop the body after HEAD
@@ -109,7 +144,12 @@ class User extends Tenant {
     if (request.url.endsWith("/private")) return new Response("members only", { status: 403 });
   }
 
-  webSocketMessage(socket: Socket, data: string) {
+  async webSocketMessage(socket: Socket, data: string) {
+    if (data === "unawaited") return (void this.rollBack(), socket.send("saved"));
+    if (data === "history") {
+      for (let i = 0; i < 64 && (await drained(socket)); i++) socket.send(new Uint8Array(1 << 20));
+      return socket.close();
+    }
     if (data === "throw") boom();
     void this.add(JSON.parse(data)); // without await, only the gate holds the frame back
     socket.send("scheduled");

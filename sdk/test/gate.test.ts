@@ -5,6 +5,7 @@ import { createServer, type IncomingMessage, request, type ServerResponse } from
 import { join } from "node:path";
 import { text } from "node:stream/consumers";
 import { it, type TestContext } from "node:test";
+import { setTimeout as delay } from "node:timers/promises";
 import { Bench, connect, fixture, until } from "./processes.js";
 
 async function start(t: TestContext) {
@@ -14,10 +15,15 @@ async function start(t: TestContext) {
     string,
     string,
   ];
+  const watchdog = join(bench.directory, "watchdog");
   const calls: ServerResponse[] = [];
   const host = createServer((_, res) => calls.push(res)).listen(hostSocket);
   t.after(() => host.close().closeAllConnections());
-  const app = bench.start(process.execPath, [fixture], { TENURE_SOCKET: socketPath, TENURE_HOST_SOCKET: hostSocket });
+  const app = bench.start(process.execPath, ["--expose-gc", fixture], {
+    TENURE_SOCKET: socketPath,
+    TENURE_HOST_SOCKET: hostSocket,
+    TENURE_WATCHDOG_SOCKET: watchdog,
+  });
   const tenant = { "Tenure-Tenant": "a", "Tenure-Epoch": "1", "Tenure-Database": database };
   const send = (method: string, path: string, headers = {}) =>
     new Promise<IncomingMessage>((resolve, reject) => {
@@ -38,7 +44,23 @@ async function start(t: TestContext) {
     await control("hello");
     return call;
   }
-  return { bench, app, send, control, withheld, socket: () => connect(`ws+unix:${socketPath}:/a`, tenant) };
+  /** running returns the tenant that the watchdog names, or undefined until it listens. */
+  const running = () =>
+    new Promise<unknown>((resolve) => {
+      request({ socketPath: watchdog, agent: false }, (response) => resolve(response.resume().headers["tenure-tenant"]))
+        .on("error", () => resolve(undefined))
+        .end();
+    });
+  return {
+    bench,
+    app,
+    calls,
+    running,
+    send,
+    control,
+    withheld,
+    socket: () => connect(`ws+unix:${socketPath}:/a`, tenant),
+  };
 }
 
 it("holds a frame until the host has the alarm, and drops it if the lease is lost", async (t) => {
@@ -146,5 +168,55 @@ it("survives a rejection in admit, and one that is not an Error", async (t) => {
   await send("POST", "/a/crash/object");
   await withheld("/reopen");
   assert.equal(app.child.exitCode, null);
+  bench.passed = true;
+});
+
+for (const output of ["response", "stream", "frame", "call"]) {
+  it(`sends no ${output} after a rollback that nobody handles`, async (t) => {
+    const { bench, calls, send, withheld, socket } = await start(t);
+    const client = await socket();
+    if (output === "frame") client.ws.send("unawaited");
+    const path = { response: "/a/unawaited", stream: "/a/unawaited-stream", call: "/a/unawaited-call" }[output];
+    const body = path ? send("POST", path).then(text).catch(String) : "";
+    (await withheld("/sync")).writeHead(204).end();
+    await withheld("/reopen");
+    assert.equal(await until(() => client.closeCode), 1012);
+    assert.doesNotMatch(await body, /saved/);
+    assert.deepEqual([client.received, calls], [[], []]);
+    bench.passed = true;
+  });
+}
+
+for (const how of ["handler", "promise", "timer", "sql", "shared"]) {
+  it(`names whose code blocks the process: ${how}`, async (t) => {
+    const { bench, app, running, send } = await start(t);
+    await until(async () => (await running()) === "");
+    send("POST", `/a/block/${how}`).catch(() => {});
+    if (how === "shared") await until(() => app.log.includes("spinning"));
+    else await until(async () => (await running()) === "a");
+    await delay(100);
+    assert.equal(await running(), how === "shared" ? "" : "a");
+    bench.passed = true;
+  });
+}
+
+it("aborts a stream's signal after a garbage collection, and knows the client's scheme", async (t) => {
+  const { bench, app, send } = await start(t);
+  const stream = await send("POST", "/a/signal");
+  await send("POST", "/a/gc");
+  stream.destroy();
+  await until(() => app.log.includes("signal aborted"));
+  assert.equal(await text(await send("POST", "/a/url", { "X-Forwarded-Proto": "https" })), "https://localhost/a/url");
+  bench.passed = true;
+});
+
+it("sends a history that is longer than the limit, and then closes", async (t) => {
+  const { bench, socket } = await start(t);
+  const client = await socket();
+  client.ws.pause();
+  client.ws.send("history");
+  await delay(300); // without backpressure, the SDK would disconnect the client meanwhile
+  client.ws.resume();
+  assert.deepEqual([await until(() => client.closeCode), client.received.length], [1000, 64]);
   bench.passed = true;
 });

@@ -1,7 +1,7 @@
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync, rmSync } from "node:fs";
-import { createServer, type Server } from "node:net";
+import { createServer, type Server, type Socket } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { TestContext } from "node:test";
@@ -83,10 +83,11 @@ export class Bench {
   }
 }
 
-export type Client = { ws: WebSocket; received: string[]; closeCode?: number };
+export type Client = { ws: WebSocket; raw: Socket; received: string[]; closeCode?: number };
 
 export async function connect(url: string, headers: Record<string, string> = {}): Promise<Client> {
-  const client: Client = { ws: new WebSocket(url, { headers }), received: [] };
+  const client = { ws: new WebSocket(url, { headers }), received: [] as string[] } as Client;
+  client.ws.on("upgrade", (response) => (client.raw = response.socket));
   client.ws.on("message", (data) => client.received.push(String(data)));
   client.ws.on("close", (code) => (client.closeCode = code));
   await once(client.ws, "open");

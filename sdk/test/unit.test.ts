@@ -1,57 +1,13 @@
 // These tests use the package as an application's unit tests would: without a host, in virtual time.
 import assert from "node:assert/strict";
 import { copyFileSync, readFileSync } from "node:fs";
-import { it, type TestContext } from "node:test";
-import SQLite from "better-sqlite3";
+import { it } from "node:test";
 import { Hono } from "hono";
 import { CallError, InvalidError, type Socket, Tenant, type Tx } from "tenure-sdk";
-import { test, type TestApp } from "tenure-sdk/testing";
+import { test } from "tenure-sdk/testing";
+import { after, Base, day, delay, start, stored } from "./virtual.js";
 
 const repository = process.env.REPOSITORY ?? new URL("../../..", import.meta.url).pathname;
-const itemTable = "CREATE TABLE item (id TEXT)";
-const day = 86_400_000;
-const after = (ms: number) => new Date(Date.now() + ms);
-const delay = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms));
-
-/** Base lets a test run code inside a request. */
-class Base extends Tenant {
-  static migrations = [itemTable];
-  static work: (tenant: never) => unknown;
-  async fetch(_request: Request) {
-    return Response.json((await Base.work(this as never)) ?? null);
-  }
-}
-
-async function start<T extends Tenant>(t: TestContext, Class: typeof Tenant & (new () => T)) {
-  t.mock.method(console, "error", () => {});
-  const app = test(Class);
-  t.after(app.close);
-  await Class.create("a");
-  await Class.create("b");
-  const request = (work: (tenant: T) => unknown) => ((Base.work = work), app.fetch("a"));
-  /** inside returns the result of work, or throws its error without reopening the tenant. */
-  async function inside<R>(work: (tenant: T) => R): Promise<Awaited<R>> {
-    let result!: Promise<Awaited<R>>;
-    await request((tenant) =>
-      (result = (async (): Promise<Awaited<R>> => await work(tenant))()).then(
-        () => {},
-        () => {},
-      ),
-    );
-    return result;
-  }
-  return { app, request, inside };
-}
-
-function stored(app: TestApp, query: string): unknown[] {
-  const db = new SQLite(app.path("a"));
-  try {
-    const statement = db.prepare(query);
-    return statement.reader ? statement.pluck().all() : (statement.run(), []);
-  } finally {
-    db.close();
-  }
-}
 
 it("stores values as they are, and text as text", async (t) => {
   const { app, inside } = await start(t, Base);
