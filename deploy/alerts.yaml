@@ -33,14 +33,28 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} saw {{ $value }} elections in 10 minutes"
-          todo: "Check tenure_disk_write_seconds, tenure_peer_round_trip_seconds and CPU usage."
+          todo: "Check tenure_scheduler_delay_seconds, tenure_disk_write_seconds and tenure_peer_round_trip_seconds."
+      # A starved process may fail its scrapes, so the gauges keep a peak for a minute.
+      - alert: TenureProcessStarved
+        expr: max_over_time(tenure_scheduler_delay_seconds[5m]) > 0.2 or max_over_time(tenure_holder_scheduler_delay_seconds[5m]) > 0.5
+        labels: {severity: warning}
+        annotations:
+          summary: "Goroutines of {{ $labels.instance }} waited {{ $value | humanizeDuration }} for a CPU"
+          todo: "Limit how many goroutines compute at a time, or run the node in a child process. See docs/operations/troubleshooting.md."
+      # Healthy nodes report this while the holder's own process cannot be scraped.
+      - alert: TenureHolderStarved
+        expr: sum by (job) (increase(tenure_lifeline_requests_total[5m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "A holder is starved of CPU, and keeps its leases only through its lifeline"
+          todo: "'tenure status' names the holder. Limit how many of its goroutines compute at a time."
       - alert: TenureDiskSlow
         expr: rate(tenure_disk_write_seconds_sum[5m]) / rate(tenure_disk_write_seconds_count[5m]) > 0.1 or tenure_disk_stalled == 1
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "Log writes on {{ $labels.instance }} take longer than 100 ms"
-          todo: "Every grant waits for the disk. Give the node a dedicated or faster disk."
+          todo: "Unless TenureProcessStarved fires too, give the node a dedicated or faster disk. Every grant waits for it."
       # A follower's own commit index ends with its log. The second condition ignores
       # differences that come from scraping the nodes at different times.
       - alert: TenureBehind
@@ -84,6 +98,12 @@ groups:
         annotations:
           summary: "A holder in {{ $labels.instance }} renewed late or lost a lease"
           todo: "Check the nodes' latency and the holder's CPU usage, or increase the TTL."
+      - alert: TenureGatesClosed
+        expr: tenure_holder_fenced_leases > 0 or increase(tenure_holder_fenced_total[5m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Gates in {{ $labels.instance }} closed because their leases were not renewed in time"
+          todo: "Check tenure_holder_scheduler_delay_seconds, and whether the holder can reach a leader."
   - name: tenure-fleet
     rules:
       # Replicas have already confirmed these problems, and keep them between requests.

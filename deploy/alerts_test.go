@@ -50,6 +50,11 @@ tenure_refused_connections_total{reason="busy"} 0
 tenure_holder_resumed_total 0
 tenure_holder_least_ttl_left_ratio 0.6
 tenure_holder_lost_total 0
+tenure_holder_fenced_leases 0
+tenure_holder_fenced_total 0
+tenure_holder_scheduler_delay_seconds 0.001
+tenure_scheduler_delay_seconds 0.001
+tenure_lifeline_requests_total 0
 tenure_keys 10
 tenure_store_failing 0
 tenure_store_checkpoint_failures_total 0
@@ -69,6 +74,9 @@ var troubles = map[string]string{
 	"TenureCertificateEnds": "tenure_certificate_expiry_timestamp_seconds 1.7e9",
 	"TenureNoBackup":        "tenure_last_backup_timestamp_seconds 1.7e9",
 	"TenureLeaseNearlyLost": "tenure_holder_least_ttl_left_ratio 0.1",
+	"TenureProcessStarved":  "tenure_scheduler_delay_seconds 0.3",
+	"TenureHolderStarved":   "tenure_lifeline_requests_total %d",
+	"TenureGatesClosed":     "tenure_holder_fenced_leases 1",
 
 	"TenureKeyQuotaNearlyFull":      "tenure_keys 81",
 	"TenureFleetTenantsUnserved":    `tenure_fleet_tenants_unserved{fleet="f"} 1`,

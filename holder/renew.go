@@ -187,7 +187,7 @@ func (l *Lease) misnamed(r tenure.Record) error {
 func (h *Holder) logTrouble(failed int, err error) {
 	switch {
 	case failed > 0 && !h.troubled:
-		h.log.Warn("renewals get no answer, trying on", "leases", failed, "error", err, congestion.Field, h.schedulerDelay())
+		h.log.Warn("renewals get no answer, trying on", "leases", failed, "error", err, congestion.Field, &h.scheduler)
 	case failed == 0 && h.troubled:
 		h.log.Info("renewals are answered again")
 	}

@@ -39,15 +39,12 @@ func (h *Holder) watchScheduler(now time.Duration) {
 	switch delay := h.scheduler.Peak(); {
 	case !s.warned && delay > limit:
 		s.warned = true
-		h.log.Warn(congestion.Warning, congestion.Field, h.schedulerDelay(), "lifeline", h.lifeline != nil)
+		h.log.Warn(congestion.Warning, congestion.Field, &h.scheduler, "lifeline", h.lifeline != nil)
 	case s.warned && delay < limit/2:
 		s.warned = false
 		h.log.Info(congestion.Recovery)
 	}
 }
-
-// schedulerDelay returns the value of [congestion.Field].
-func (h *Holder) schedulerDelay() time.Duration { return h.scheduler.Peak().Round(time.Millisecond) }
 
 // unloggedClosings returns how many gates have closed at their fences since the last warning.
 func (h *Holder) unloggedClosings() uint64 { return h.figures.expired - h.starvation.closingsLogged }
@@ -55,7 +52,7 @@ func (h *Holder) unloggedClosings() uint64 { return h.figures.expired - h.starva
 // logClosings warns of gates that closed at their fences. It is called with the lock held.
 func (h *Holder) logClosings(now time.Duration) {
 	if n := h.unloggedClosings(); n > 0 {
-		h.log.Warn("gates closed because their leases were not renewed in time", "leases", n, congestion.Field, h.schedulerDelay())
+		h.log.Warn("gates closed because their leases were not renewed in time", "leases", n, congestion.Field, &h.scheduler)
 		h.starvation.closingsLogged = h.figures.expired
 		h.starvation.logClosingsAt = now + warningWindow
 	}

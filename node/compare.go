@@ -18,6 +18,7 @@ const compareInterval = time.Second
 func (n *Node) stateAt(index uint64) *wire.State {
 	applied, checksum := n.machine.Checksum()
 	s := &wire.State{Applied: applied, Index: applied, Checksum: checksum, Version: BuildVersion(), KnownMoves: n.membership.knownMoves()}
+	s.Starved = n.starvation.direct.list()
 	if at, ok := n.machine.ChecksumAt(index); ok {
 		s.Index, s.Checksum = index, at
 	}
@@ -29,13 +30,14 @@ func (n *Node) stateAt(index uint64) *wire.State {
 // then the node stops.
 func (n *Node) compareStates() {
 	var noLeader outage
+	log := n.logWithDelay()
 	for n.ctx.Err() == nil {
 		pause(n.ctx, compareInterval)
 		if n.ctx.Err() != nil {
 			return
 		}
 		leader, _ := n.leader()
-		noLeader.note(n.log, n.cfg.Clock.Now(), leader == "", "a leader", "missing")
+		noLeader.note(log, n.cfg.Clock.Now(), leader == "", "a leader", "missing")
 		same, differ, leaderDiffers := n.poll()
 		majority := (n.voters() + 2) / 2
 		// Where more agree with this node than not, the other one is wrong and
@@ -65,7 +67,7 @@ func (n *Node) poll() (same, differ int, leaderDiffers bool) {
 		asked.Go(func() {
 			equal, known, err := n.compareWith(ctx, s)
 			if peer := n.figures.peer(id); n.ctx.Err() == nil {
-				peer.outage.note(n.log, n.cfg.Clock.Now(), peer.seen.Load() == nil, id, "unreachable", "addr", string(s.Address), "error", err)
+				peer.outage.note(n.logWithDelay(), n.cfg.Clock.Now(), peer.seen.Load() == nil, id, "unreachable", "addr", string(s.Address), "error", err)
 			}
 			mu.Lock()
 			defer mu.Unlock()
@@ -107,6 +109,7 @@ func (n *Node) compareWith(ctx context.Context, s raft.Server) (equal, known boo
 	}
 	n.membership.contacts.heard(peer)
 	n.inbound.responded(serverID(peer.NodeID, peer.Incarnation))
+	n.learnStarved(theirs.Starved)
 	ours, known := n.machine.ChecksumAt(theirs.Index)
 	return ours == theirs.Checksum, known && theirs.Index > 0, nil
 }

@@ -197,6 +197,9 @@ func (h *handler) serveLease(req *wire.Request) {
 		if held > 0 && first.Kind == fsm.Renew {
 			n.port.Keep(h.conn, min(first.TTL, n.askableTTL()))
 		}
+		if held > 0 && req.Flags&wire.FlagLifeline != 0 {
+			n.noteLifeline(first.Owner)
+		}
 	}
 	if hops(req) == 0 && n.sequencer.Load() == nil { // during an election, do not decode every retry only to refuse it
 		req.Reply(wire.AppendFailure(nil, n.notLeader()))

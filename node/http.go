@@ -28,6 +28,7 @@ func (n *Node) httpHandler() http.Handler {
 	cfg.Hosts = append(cfg.Hosts, n.cfg.HTTPHosts...)
 	cfg.Caller, cfg.Audit, cfg.History = n.callerOf, n.journal.audit, n.journal.history
 	cfg.RestoreWait, cfg.Debug = n.restoreWait, n.cfg.Debug
+	cfg.Starvation = n.starvationStatus
 	cfg.Hello = func() wire.Hello {
 		if !n.participates() {
 			return wire.Hello{}

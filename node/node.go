@@ -85,6 +85,8 @@ type Node struct {
 	closing  atomic.Bool   // it is being torn down
 	closed   chan struct{} // closed once everything has stopped
 
+	starvation starvation
+
 	figures figures
 	failure atomic.Pointer[error]
 	failed  chan struct{} // closed with the failure
@@ -158,7 +160,7 @@ func (n *Node) open(ctx context.Context) error {
 		},
 		FailAfter:  n.cfg.DiskTimeout,
 		StallAfter: 2 * n.cfg.ElectionTimeout,
-		Logger:     n.log,
+		Logger:     n.logWithDelay(),
 	})
 	if err := n.check(ctx); err != nil {
 		return err

@@ -76,6 +76,7 @@ func (n *Node) participate(ctx context.Context) error {
 	n.background.start(n.watchReach)
 	n.background.start(n.learnAges)
 	n.background.start(n.compareStates)
+	n.background.start(n.watchScheduler)
 	n.background.start(n.membership.watchMembership)
 	n.background.start(n.membership.announce)
 	return nil

@@ -21,6 +21,10 @@ The first node in --addr that responds reports its own state. LEADER is empty
 during an election or without a quorum. WAITS FOR explains why a node is not
 ready. Nodes with the same applied index must have the same checksum.
 
+STARVED and STARVED HOLDERS appear if too many goroutines of a process competed
+for a CPU in the last minute. CLOSED GATES counts the held keys whose leases
+have expired.
+
   tenure status --addr 127.0.0.1:7401
 `,
 	prepare: func(c *call) action { return asking(c.place(), (*httpapi.Client).Status, c.status) },
@@ -50,6 +54,15 @@ func (c *call) status(s httpapi.Status) error {
 	}
 	if s.RestoreWaitMillis != 0 {
 		t.rows = append(t.rows, []string{"RESTORED", "no key is granted for another " + millis(s.RestoreWaitMillis)})
+	}
+	if s.Expired != 0 {
+		t.rows = append(t.rows, []string{"CLOSED GATES", fmt.Sprintf("%d of the held keys were not renewed in time", s.Expired)})
+	}
+	if s.SchedulerDelayMillis != 0 {
+		t.rows = append(t.rows, []string{"STARVED", "goroutines of this process waited up to " + millis(s.SchedulerDelayMillis) + " for a CPU in the last minute"})
+	}
+	if len(s.StarvedHolders) > 0 {
+		t.rows = append(t.rows, []string{"STARVED HOLDERS", strings.Join(s.StarvedHolders, ", ")})
 	}
 	if s.WaitsFor != "" {
 		t.rows = append(t.rows, []string{"WAITS FOR", s.WaitsFor})

@@ -73,6 +73,9 @@ func (p *Probe) Peak() time.Duration {
 	return max(p.Delay(), p.recentPeak())
 }
 
+// String returns the peak, for a log entry.
+func (p *Probe) String() string { return p.Peak().Round(time.Millisecond).String() }
+
 func (p *Probe) recentPeak() time.Duration {
 	if peak := p.peak.Load(); peak != nil && time.Since(peak.at) < peakLife {
 		return peak.delay

@@ -19,6 +19,7 @@ type done struct{}
 func (s *server) status(context.Context, *request) (any, error) {
 	status := StatusOf(s.backend.Status())
 	status.RestoreWaitMillis = ceilMillis(s.restoreWait())
+	status.Starvation = s.starvation()
 	return status, nil
 }
 

@@ -92,6 +92,9 @@ func (s schemas) of(t reflect.Type) object {
 	}
 	properties, required := object{}, []string(nil)
 	for _, field := range reflect.VisibleFields(t) {
+		if field.Anonymous { // its fields follow
+			continue
+		}
 		name, _, optional := strings.Cut(field.Tag.Get("json"), ",")
 		if properties[name] = s.of(field.Type); !optional {
 			required = append(required, name)

@@ -105,6 +105,7 @@ func (s *server) page(r *request) (any, error) {
 	}
 	v.showFleets(s.fleets.latest(localState{s.backend}), r.guard.Caller)
 	v.summarize(s.backend.Ready(), s.restoreWait())
+	v.summarizeStarvation(s.starvation())
 	v.Now = time.Now()
 	show := s.showLeases
 	if v.Key != "" {
@@ -183,6 +184,16 @@ func (v *pageView) summarizeFleets() {
 			advice += " Cause: " + f.Problems[0].Cause
 		}
 		v.report("bad", "Fleet "+tenure.Quote(f.Fleet)+" needs attention", advice)
+	}
+}
+
+// summarizeStarvation adds advice about processes whose goroutines wait for a CPU.
+func (v *pageView) summarizeStarvation(s Starvation) {
+	if s.SchedulerDelayMillis != 0 {
+		v.Advice = append(v.Advice, fmt.Sprintf("This process is starved: goroutines waited up to %d ms for a CPU in the last minute.", s.SchedulerDelayMillis))
+	}
+	if len(s.StarvedHolders) > 0 {
+		v.Advice = append(v.Advice, "These holders are starved of CPU, and renew over their lifelines: "+strings.Join(s.StarvedHolders, ", "))
 	}
 }
 

@@ -50,7 +50,8 @@ type Config struct {
 	Audit       *access.Audit
 	History     *history.Log
 	RestoreWait func() time.Duration // until a restored cluster grants keys
-	Debug       http.Handler         // serves /debug/ to admins
+	Starvation  func() Starvation
+	Debug       http.Handler // serves /debug/ to admins
 }
 
 // What a request costs of the node's memory. Each may always cost as much as
@@ -75,13 +76,16 @@ func NewHandler(cfg Config) http.Handler {
 	if cfg.RestoreWait == nil {
 		cfg.RestoreWait = func() time.Duration { return 0 }
 	}
+	if cfg.Starvation == nil {
+		cfg.Starvation = func() Starvation { return Starvation{} }
+	}
 	if cfg.Hello == nil {
 		cfg.Hello = func() wire.Hello { return wire.Hello{} }
 	}
 	s := &server{
 		backend: cfg.Backend, hello: cfg.Hello, caller: cfg.Caller, hosts: cfg.Hosts,
 		long: make(chan struct{}, cfg.MaxLong), memory: budget.New(memoryShare, memoryPool),
-		audit: cfg.Audit, history: cfg.History, restoreWait: cfg.RestoreWait,
+		audit: cfg.Audit, history: cfg.History, restoreWait: cfg.RestoreWait, starvation: cfg.Starvation,
 	}
 	s.routes = append(s.commands(), []route{
 		{http.MethodGet, "/v1/leases", auth.Read, s.list},
@@ -121,6 +125,7 @@ type server struct {
 	audit       *access.Audit
 	history     *history.Log
 	restoreWait func() time.Duration
+	starvation  func() Starvation
 	fleets      surveyor
 }
 

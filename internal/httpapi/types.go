@@ -112,6 +112,20 @@ type Status struct {
 	Floor             string `json:"floor,omitempty"` // moving, stopped or pinned
 	KeyQuota          int    `json:"key_quota,omitempty"`
 	RestoreWaitMillis int64  `json:"restore_wait_ms,omitempty"` // until a restored cluster grants keys
+
+	Starvation
+}
+
+// Starvation is the part of a [Status] that shows processes without enough CPU time, and
+// the closed gates that can result.
+type Starvation struct {
+	// SchedulerDelayMillis is the longest wait of a goroutine in the node's process within
+	// the last minute. It is 0 unless that wait endangers the node.
+	SchedulerDelayMillis int64 `json:"scheduler_delay_ms,omitempty"`
+	// StarvedHolders are owners that renewed over their lifelines within the last minute.
+	StarvedHolders []string `json:"starved_holders,omitempty"`
+	// Expired counts the tenures that were not renewed within their TTL.
+	Expired int `json:"expired,omitempty"`
 }
 
 // StatusOf returns the status as the API writes it.

@@ -52,19 +52,18 @@ func LifelineOf(store tenure.Store) *Lifeline {
 
 func (v Store) lifeline() *Lifeline { return v.router.Lifeline }
 
+// The pause between refreshes starts short, because a new cluster's members and names appear
+// one by one.
 const (
+	firstRefresh    = time.Second
 	refreshInterval = 30 * time.Second
-	refreshRetry    = 2 * time.Second // after a name was not resolved
 )
 
 // Maintain reads credentials and resolves names ahead of need, until ctx is cancelled.
 func (l *Lifeline) Maintain(ctx context.Context) {
-	for ctx.Err() == nil {
+	for pause := firstRefresh; ctx.Err() == nil; pause = min(2*pause, refreshInterval) {
 		l.copyCredentials()
-		pause := refreshInterval
-		if !l.resolve(ctx) {
-			pause = refreshRetry
-		}
+		l.resolve(ctx)
 		select {
 		case <-time.After(pause):
 		case <-ctx.Done():
@@ -97,22 +96,19 @@ func (l *Lifeline) copyCredentials() {
 	l.secured.Store(&secured)
 }
 
-// resolve looks up the nodes' names, and reports whether it found all. A name keeps its
-// previous addresses if the lookup fails, as it does in a starved process.
-func (l *Lifeline) resolve(ctx context.Context) (complete bool) {
-	complete = true
+// resolve looks up the nodes' names. A name keeps its previous addresses if the lookup fails,
+// as it does in a starved process.
+func (l *Lifeline) resolve(ctx context.Context) {
 	names := make(map[string][]netip.Addr)
 	for _, addr := range l.Addrs() {
 		host, _, _ := net.SplitHostPort(addr)
 		ips, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 		if err != nil {
-			complete = false
 			ips = l.known(host)
 		}
 		names[host] = ips
 	}
 	l.names.Store(&names)
-	return complete
 }
 
 // known returns the IP addresses of a host without a lookup.
@@ -218,7 +214,7 @@ func (c *line) Renew(deadline time.Time, req tenure.RenewRequest) ([]tenure.Resu
 	if err != nil {
 		return nil, err
 	}
-	response, err := c.Call(deadline, wire.OpLease, request)
+	response, err := c.Call(deadline, wire.OpLease, wire.FlagLifeline, request)
 	if err != nil {
 		return nil, err
 	}

@@ -20,14 +20,14 @@ func NewLine(conn net.Conn) *Line {
 	return &Line{conn: conn, frames: newFrameReader(conn, MaxAnswer, func() {}, nil)}
 }
 
-// Call sends a request that the node may forward, and returns the response, which is valid
-// until the next call. It writes nothing after the deadline.
-func (l *Line) Call(deadline time.Time, op byte, payload []byte) ([]byte, error) {
+// Call sends a request and returns the response, which is valid until the next call.
+// It writes nothing after the deadline.
+func (l *Line) Call(deadline time.Time, op, flags byte, payload []byte) ([]byte, error) {
 	if err := l.conn.SetDeadline(deadline); err != nil {
 		return nil, err
 	}
 	l.stream++
-	if _, err := l.conn.Write(appendFrame(nil, frame{kind: kindRequest, stream: l.stream, op: op, payload: payload})); err != nil {
+	if _, err := l.conn.Write(appendFrame(nil, frame{kind: kindRequest, stream: l.stream, op: op, flags: flags, payload: payload})); err != nil {
 		return nil, err
 	}
 	for {

@@ -41,6 +41,10 @@ const (
 // again.
 const FlagForwarded byte = 1
 
+// FlagLifeline marks a renewal from a holder in a starved process. It only informs the
+// operator, and older nodes ignore it.
+const FlagLifeline byte = 2
+
 // Follow asks for the next events of a watch. Without an ID it begins one, and is
 // answered at once. The node ends a watch that is not asked for again soon.
 type Follow struct {
@@ -118,6 +122,8 @@ type State struct {
 	Version  string // of the program
 
 	KnownMoves moves.Latest `json:",omitempty"`
+	// Starved lists the owners whose lifelines have recently led to the node.
+	Starved []string `json:",omitempty"`
 }
 
 // maxMessage is how many bytes a message in JSON may have. Few bytes can stand

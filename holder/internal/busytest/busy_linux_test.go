@@ -13,6 +13,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -20,8 +21,10 @@ import (
 	"time"
 
 	"example.com/tenure/auth"
+	"example.com/tenure/client"
 	"example.com/tenure/holder"
 	"example.com/tenure/internal/freeport"
+	"example.com/tenure/internal/httpapi"
 	"example.com/tenure/internal/longtest"
 	"example.com/tenure/node"
 )
@@ -203,9 +206,44 @@ func TestStarvedHolderWithoutLifelineLosesItsLockAndSaysWhy(t *testing.T) {
 	if strings.Contains(metrics, "\ntenure_holder_fenced_total 0\n") || strings.Contains(metrics, "\ntenure_holder_scheduler_delay_seconds 0") {
 		t.Errorf("the metrics show no closed gate or no delay:\n%s", metrics)
 	}
-	for _, want := range []string{"goroutines wait too long for a CPU", "gates closed"} {
-		if !strings.Contains(tr.log.String(), want) {
+	for _, want := range []string{"]  goroutines wait too long for a CPU", "n0: goroutines wait too long for a CPU", "gates closed", "unreachable for .*scheduler_delay=[1-9]"} {
+		if !regexp.MustCompile(want).Match(tr.log.Bytes()) {
 			t.Errorf("the log lacks %q:\n%s", want, &tr.log)
+		}
+	}
+}
+
+func statusOf(t *testing.T, n *node.Node) httpapi.Status {
+	api := must[*httpapi.Client](t)(httpapi.NewClient(n.Addr()))
+	defer api.Close()
+	return must[httpapi.Status](t)(api.Status(t.Context()))
+}
+
+func TestThousandHoldersConnect(t *testing.T) {
+	longtest.Require(t)
+	var r replica
+	r.Dir = t.TempDir()
+	for i := range 3 {
+		r.Peers = append(r.Peers, node.Peer{ID: fmt.Sprint("n", i), Addr: freeport.For(t)})
+	}
+	for i := range r.Peers {
+		n := must[*node.Node](t)(r.openNode(t.Context(), i, nil))
+		t.Cleanup(func() { _ = n.Close() })
+	}
+	var held []context.Context
+	for i := range 1000 {
+		c := must[*client.Client](t)(r.dial())
+		h := must[*holder.Holder](t)(holder.New(holder.Config{Store: c, Replica: "idle"}))
+		t.Cleanup(func() {
+			_ = h.Close(t.Context())
+			_ = c.Close()
+		})
+		held = append(held, must[*holder.Lease](t)(h.Acquire(t.Context(), fmt.Sprint(i))).Context())
+	}
+	time.Sleep(holder.DefaultTTL)
+	for _, ctx := range held {
+		if err := context.Cause(ctx); err != nil {
+			t.Fatal(err)
 		}
 	}
 }
@@ -217,6 +255,11 @@ func TestFrozenBusyHolderFailsOver(t *testing.T) {
 	time.Sleep(holder.DefaultTTL + time.Second)
 	if len(tr.taken) > 0 {
 		t.Fatal("the rival got the lock before the freeze")
+	}
+	for _, n := range tr.nodes {
+		if starved := statusOf(t, n).StarvedHolders; len(starved) != 1 || !strings.HasPrefix(starved[0], "busy/") {
+			t.Errorf("the status of %s has the starved holders %q", n.Addr(), starved)
+		}
 	}
 	if err := tr.process.Process.Signal(syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
