@@ -3,13 +3,18 @@
 //
 // # Where to start
 //
+//   - [example.com/tenure/embedded] gives a program leases and locks with one call.
+//   - [example.com/tenure/jepsen-lite] tests your service under faults.
+//   - [example.com/tenure/app] runs a service with a SQLite database per tenant.
+//
+// These are the layers below them:
+//
 //   - [example.com/tenure/service] runs a production replica in three calls.
 //   - [example.com/tenure/fleet] places and wakes tenants, forwards requests and runs alarms.
 //   - [example.com/tenure/durable] stores a tenant's log on files, PostgreSQL or S3.
 //   - [example.com/tenure/durable/sqlitedb] gives each tenant a SQLite database.
 //   - [example.com/tenure/lock] and [example.com/tenure/holder] provide locks and leases.
 //   - [example.com/tenure/node] and [example.com/tenure/client] run and reach the cluster.
-//   - [example.com/tenure/jepsen-lite] tests your service under faults.
 //
 // # Terms
 //
@@ -31,11 +36,11 @@
 //
 // The package imports nothing of the module. The state machine is in package
 // fsm, the replicated store in package node, and the holder's side, with the
-// gate, in package holder. A program needs a [Store], which a node or a client
-// made by client.Dial is, and a holder:
+// gate, in package holder. Package embedded opens a node and its holder:
 //
-//	h, err := holder.New(holder.Config{Store: n, Replica: "replica-7"})
-//	lease, err := h.Acquire(ctx, "tenant-42")
+//	r, err := embedded.Open(ctx, embedded.Config{Node: nodeConfig})
+//	defer r.Close()
+//	lease, err := r.Holder().Acquire(ctx, "tenant-42")
 //	err = lease.Do(ctx, write) // nil: acknowledged, and nobody else owned the key
 //	err = lease.Release(ctx)
 package tenure

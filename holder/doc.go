@@ -24,7 +24,8 @@
 // says that the tenure is over, the lease is lost for good.
 //
 // A lease ends once. From when its Done is closed the holder sends nothing
-// more about it, and the key can be acquired again for another.
+// more about it, apart from a renewal that the lifeline had already begun, and
+// the key can be acquired again for another.
 //
 // The holder keeps no key from the others that it doesn't serve. It releases a
 // lease that was resumed and not used for a TTL (but for a [Presence]), one whose renewals are
@@ -34,6 +35,9 @@
 //
 // All leases of a holder are renewed by one goroutine in batches: ten thousand
 // leases need some fifty calls to the store a TTL.
+//
+// While the program's own goroutines delay those renewals, the holder keeps its
+// leases through a lifeline: see [Config.DisableLifeline].
 //
 // # What it assumes
 //

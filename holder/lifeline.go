@@ -84,7 +84,7 @@ func (f *lifeline) arm() {
 
 // measured postpones the watchdog if the scheduler is prompt.
 func (f *lifeline) measured() {
-	if !f.active() {
+	if f.needed() && !f.active() {
 		f.postpone()
 	}
 }
