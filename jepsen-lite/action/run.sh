@@ -5,10 +5,44 @@ set -euo pipefail
 work=$(mktemp -d "${RUNNER_TEMP:-/tmp}/jepsen-lite.XXXXXX")
 GOTOOLCHAIN=auto go build -C "$(dirname "$0")/../.." -buildvcs=false -o "$work/jepsen-lite" ./cmd/jepsen-lite
 
-# xargs removes quotes as a shell does, but executes nothing.
-xargs printf '%s\0' <<<"${JEPSENLITE_ARGS//$'\\\n'/ }" >"$work/args"
-args=()
-while IFS= read -rd '' arg; do args+=("$arg"); done <"$work/args"
+# Split the input into words as a shell does, but expand and execute nothing.
+space=$'^([[:space:]]|\\\\\n)+' plain=$'^[^[:space:]\'"\\]+' single="^'([^']*)'" double='^"(([^"\]|\\.)*)"' escaped='^\\(.)'
+rest=$JEPSENLITE_ARGS args=()
+while [ -n "$rest" ]; do
+	if [[ $rest =~ $space ]]; then
+		rest=${rest:${#BASH_REMATCH[0]}}
+		continue
+	fi
+	word=
+	until [[ -z $rest || $rest == [[:space:]]* ]]; do
+		if [[ $rest =~ $plain ]]; then
+			word+=${BASH_REMATCH[0]}
+		elif [[ $rest =~ $single ]]; then
+			word+=${BASH_REMATCH[1]}
+		elif [[ $rest =~ $escaped ]]; then
+			word+=${BASH_REMATCH[1]#$'\n'}
+		elif [[ $rest =~ $double ]]; then
+			part=${BASH_REMATCH[1]}
+			while [[ $part == *\\* ]]; do
+				word+=${part%%\\*}
+				part=${part#*\\}
+				case $part in
+				[\"\\\$\`]*) word+=${part:0:1} ;;
+				$'\n'*) ;;
+				*) word+=\\${part:0:1} ;;
+				esac
+				part=${part:1}
+			done
+			word+=$part
+		else
+			echo "jepsen-lite: the input args has an unfinished quote or backslash at: ${rest:0:40}" >&2
+			echo "Quotes work as in a shell: close each one, and write \\\" for a double quote within double quotes." >&2
+			exit 254
+		fi
+		rest=${rest:${#BASH_REMATCH[0]}}
+	done
+	args+=("$word")
+done
 if [[ " ${args[*]} " != *" -- "* || " ${args[*]%=*} " =~ \ --out\ .*--\  ]]; then
 	echo "jepsen-lite: the input args must end with '-- COMMAND', and must not have --out" >&2
 	exit 254
