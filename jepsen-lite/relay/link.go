@@ -64,6 +64,8 @@ type link struct {
 	state   state
 	changed chan struct{} // closed and made anew at each change
 	free    time.Time     // when a throttled link takes the next bytes
+
+	interceptors []*interceptor // replaced at each change
 }
 
 func newLink() *link { return &link{changed: make(chan struct{})} }

@@ -15,6 +15,7 @@ import (
 type Net struct {
 	ctx  context.Context // of all that it dials: cancelled by Close
 	stop context.CancelFunc
+	host net.IP // where the relays listen
 
 	mu     sync.Mutex
 	placed map[string][]string // where hosts listen really
@@ -34,8 +35,13 @@ type pair struct{ from, to string }
 var ErrClosed = errors.New("the relays are closed")
 
 // New returns relays for hosts that are still to be placed.
-func New() *Net {
+func New() *Net { return NewAt(net.IPv4(127, 0, 0, 1)) }
+
+// NewAt is like [New], but the relays listen on another address of this machine, such as
+// one that containers can reach.
+func NewAt(host net.IP) *Net {
 	n := &Net{
+		host:   host,
 		placed: make(map[string][]string), links: make(map[pair]*link), routes: make(map[pair][]*route), probes: make(map[string]*probe),
 	}
 	n.ctx, n.stop = context.WithCancel(context.Background())
@@ -184,7 +190,7 @@ type route struct {
 
 // listen makes a route. n is locked.
 func (n *Net) listen(from, to string, port int) (*route, error) {
-	l, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
+	l, err := net.ListenTCP("tcp", &net.TCPAddr{IP: n.host})
 	if err != nil {
 		return nil, fmt.Errorf("relay from %s to %s: %w", from, to, err)
 	}

@@ -44,6 +44,9 @@ func (c *connection) serve(ctx context.Context) {
 		c.probe.relayed <- far.LocalAddr()
 	}
 	there, back := newStream(c.route.there, c.near, far, c.done), newStream(c.route.back, far, c.near, c.done)
+	if c.probe == nil {
+		there.conn, back.conn = c.name(), c.name()
+	}
 	var reading, writing sync.WaitGroup
 	for _, s := range []*stream{there, back} {
 		reading.Go(s.read)
@@ -143,6 +146,7 @@ type piece struct {
 // A stream is one direction of a connection.
 type stream struct {
 	link     *link
+	conn     string // the connection's name for interceptors, empty for a probe
 	src, dst *net.TCPConn
 	queue    chan piece
 	done     <-chan struct{} // closed when the connection is over
@@ -157,6 +161,9 @@ func (s *stream) read() {
 	buf := make([]byte, pieceBytes)
 	for {
 		n, err := s.src.Read(buf)
+		if n > 0 && s.conn != "" {
+			s.link.intercept(s.conn, buf[:n])
+		}
 		if n > 0 && !s.put(piece{data: slices.Clone(buf[:n])}) {
 			return
 		}
