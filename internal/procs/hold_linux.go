@@ -2,11 +2,12 @@ package procs
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"runtime"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 	"unsafe"
@@ -17,7 +18,9 @@ import (
 const (
 	// A thread advances by at most half a system call per poll, so a busy machine gets more time.
 	minPolls, maxLimits = 1000, 3
-	gatherPolls         = 200 // after the first held write, for those of other keys
+	gatherPolls         = 200     // after the first held write, for those of other keys
+	maxPassed           = 12      // messages, while waiting for one that is recognized as a write
+	maxPeeked           = 1 << 20 // bytes of a message
 
 	detachTime = 5 * time.Second // for a thread to return from the disk
 	pollTime   = 100 * time.Microsecond
@@ -27,22 +30,26 @@ const (
 	walWriteLock, pendingLock = 120, 1 << 30
 )
 
-// HoldWrites stops each thread that is about to send to a store or to lock a shared SQLite
-// database, until release is called. The other threads continue. It returns an error if it
-// holds no thread. Any server may be a store, so it describes those that the held threads
-// send to. It needs Linux 5.3 and no privileges.
+// HoldWrites stops each thread that is about to send to a store, to fill a new shared file or to
+// lock a shared SQLite database, until release is called. The other threads continue. It returns
+// an error if it holds no thread, which matches [errors.ErrUnsupported] if it cannot hold any.
+// Any server may be a store, so it describes those that the held threads send to, unless one
+// thread is known to write. It needs Linux 5.3 and no privileges.
 func HoldWrites(t Target) (release func(), servers []string, err error) {
 	if len(t.Processes) == 0 {
-		return nil, nil, errors.New("jepsen-lite has not started the owner's process itself")
+		return nil, nil, unsupported("jepsen-lite has not started the owner's process itself")
 	}
 	fd, err := unix.PidfdOpen(os.Getpid(), 0)
 	if err != nil {
-		return nil, nil, fmt.Errorf("pidfd_open: %w", err)
+		return nil, nil, unsupported("pidfd_open: " + err.Error())
 	}
 	unix.Close(fd)
 	tr := &tracer{Target: t, stores: t.storeFiles(), running: make(map[int]bool), seen: make(map[int]bool)}
-	if len(tr.stores) == 0 {
-		return nil, nil, errors.New("the owner has no open connection to a store and no shared SQLite file")
+	if len(tr.stores) == 0 && t.Shared == "" {
+		return nil, nil, unsupported("the owner has no direct connection to a store and no shared file")
+	}
+	if real, err := filepath.EvalSymlinks(t.Shared); err == nil && t.Shared != "" {
+		tr.Shared = real // as /proc shows it
 	}
 	traced, released, detached := make(chan error), make(chan struct{}), make(chan struct{})
 	go func() {
@@ -63,6 +70,9 @@ func HoldWrites(t Target) (release func(), servers []string, err error) {
 		release()
 		return nil, nil, err
 	}
+	if tr.certain {
+		return release, nil, nil
+	}
 	return release, tr.servers, nil
 }
 
@@ -73,17 +83,21 @@ type tracer struct {
 	seen, running map[int]bool      // by thread ID
 	held          []int
 	servers       []string
+	certain       bool // a held thread is known to write
+
+	start  time.Time
+	passed int // messages that were not recognized as writes
 }
 
 // trace returns when it is attached only to the threads that it holds.
 func (t *tracer) trace() error {
 	refused := t.attach()
 	if len(t.running) == 0 {
-		return fmt.Errorf("ptrace: %w", cmp.Or(refused, error(unix.ESRCH)))
+		return unsupported("ptrace: " + cmp.Or(refused, error(unix.ESRCH)).Error())
 	}
 	_ = t.attach() // a thread may have started meanwhile
-	start := time.Now()
-	for polls := 0; len(t.held) == 0 && time.Since(start) < maxLimits*t.Limit && (polls < minPolls || time.Since(start) < t.Limit); polls++ {
+	t.start = time.Now()
+	for polls := 0; len(t.held) == 0 && time.Since(t.start) < maxLimits*t.Limit && (polls < minPolls || time.Since(t.start) < t.Limit); polls++ {
 		t.poll(unix.PTRACE_SYSCALL)
 	}
 	for polls, end := 0, time.Now().Add(t.Limit/4); len(t.held) > 0 && polls < gatherPolls && time.Now().Before(end); polls++ {
@@ -170,22 +184,81 @@ func (t *tracer) entersWrite(tid int) bool {
 		return false
 	}
 	switch call.number {
-	case unix.SYS_WRITE, unix.SYS_WRITEV, unix.SYS_SENDTO, unix.SYS_SENDMSG, unix.SYS_FCNTL:
+	case unix.SYS_WRITE, unix.SYS_WRITEV, unix.SYS_PWRITE64, unix.SYS_SENDTO, unix.SYS_SENDMSG, unix.SYS_FCNTL:
 	default:
 		return false
 	}
-	name, _ := os.Readlink(fmt.Sprintf("/proc/%d/fd/%d", tid, call.args[0]))
-	switch server, isStore := t.stores[name]; {
-	case server != "" && call.number != unix.SYS_FCNTL:
+	link := fmt.Sprintf("/proc/%d/fd/%d", tid, call.args[0])
+	name, _ := os.Readlink(link)
+	server, isStore := t.stores[name]
+	var writes bool
+	switch {
+	case call.number == unix.SYS_FCNTL:
+		writes = isStore && server == "" && locksSQLite(tid, call.args)
+	case server == "":
+		writes = !isStore && t.isNewFile(name, link)
+	case t.IsWrite != nil && t.IsWrite(message(tid, call.number, call.args)):
+		writes = true
+	case t.IsWrite != nil && len(t.held) == 0 && t.passed < maxPassed && time.Since(t.start) < t.Limit/2:
+		t.passed++
+	default:
 		t.servers = append(t.servers, server)
 		return true
-	case !isStore || server != "" || call.number != unix.SYS_FCNTL:
+	}
+	t.certain = t.certain || writes
+	return writes
+}
+
+// isNewFile reports whether an open file is in the shared directory and still empty. SQLite
+// writes its journals under a lock, which would block the successor.
+func (t *tracer) isNewFile(name, link string) bool {
+	if t.Shared == "" || !strings.HasPrefix(name, t.Shared+"/") || strings.HasSuffix(name, "-journal") || strings.HasSuffix(name, "-wal") {
 		return false
 	}
+	info, err := os.Stat(link)
+	return err == nil && info.Mode().IsRegular() && info.Size() == 0
+}
+
+// locksSQLite reports whether the arguments of fcntl take the first lock of a write.
+func locksSQLite(tid int, args [6]uint64) bool {
 	var lock unix.Flock_t
-	_, err := unix.PtracePeekData(tid, uintptr(call.args[2]), unsafe.Slice((*byte)(unsafe.Pointer(&lock)), unsafe.Sizeof(lock)))
-	return err == nil && (call.args[1] == unix.F_SETLK || call.args[1] == unix.F_OFD_SETLK) &&
+	return peek(tid, uintptr(args[2]), &lock) && (args[1] == unix.F_SETLK || args[1] == unix.F_OFD_SETLK) &&
 		(lock.Type == unix.F_WRLCK && lock.Start == walWriteLock || lock.Type == unix.F_RDLCK && lock.Start == pendingLock)
+}
+
+// message returns the bytes that a stopped thread is about to send, as far as they can be read.
+func message(tid int, call uint64, args [6]uint64) []byte {
+	first := unix.RemoteIovec{Base: uintptr(args[1]), Len: int(args[2])}
+	parts := []unix.RemoteIovec{first}
+	if call == unix.SYS_SENDMSG {
+		var header struct { // the start of struct msghdr
+			_, _  uintptr
+			parts unix.RemoteIovec
+		}
+		peek(tid, first.Base, &header)
+		first = header.parts
+	}
+	if call == unix.SYS_SENDMSG || call == unix.SYS_WRITEV {
+		parts = make([]unix.RemoteIovec, min(max(first.Len, 0), 64))
+		for i := range parts {
+			peek(tid, first.Base+uintptr(i)*unsafe.Sizeof(parts[i]), &parts[i])
+		}
+	}
+	size := 1 // so that the buffer has an address
+	for _, part := range parts {
+		size += min(max(part.Len, 0), maxPeeked)
+	}
+	data := make([]byte, min(size, maxPeeked))
+	local := unix.Iovec{Base: &data[0]}
+	local.SetLen(len(data))
+	n, _ := unix.ProcessVMReadv(tid, []unix.Iovec{local}, parts, 0)
+	return data[:max(n, 0)]
+}
+
+// peek copies a value without pointers from a stopped thread's memory.
+func peek[T any](tid int, addr uintptr, value *T) bool {
+	_, err := unix.PtracePeekData(tid, addr, unsafe.Slice((*byte)(unsafe.Pointer(value)), unsafe.Sizeof(*value)))
+	return err == nil
 }
 
 func ptrace(request, tid int, data uintptr) error {

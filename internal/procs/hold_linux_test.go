@@ -1,6 +1,7 @@
 package procs_test
 
 import (
+	"errors"
 	"io"
 	"net"
 	"os"
@@ -31,6 +32,18 @@ func TestMain(m *testing.M) {
 			unix.FcntlFlock(f.Fd(), unix.F_SETLK, &unix.Flock_t{Type: unix.F_WRLCK, Start: 120, Len: 1})
 			f.WriteString("x")
 			unix.FcntlFlock(f.Fd(), unix.F_SETLK, &unix.Flock_t{Type: unix.F_UNLCK, Start: 120, Len: 1})
+		}
+	} else if network == "file" {
+		write = func() {
+			os.WriteFile(addr+".new", []byte("x"), 0o600)
+			os.Rename(addr+".new", addr)
+		}
+	} else if network == "steps" {
+		c, _ := net.Dial("tcp", addr)
+		write = func() {
+			c.Write([]byte("lock,"))
+			c.Write([]byte("get,"))
+			(&net.Buffers{[]byte("set "), []byte("7,")}).WriteTo(c)
 		}
 	} else {
 		c, _ := net.Dial(network, addr)
@@ -115,6 +128,57 @@ func TestHoldWrites(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// Among other system calls, the tracer selects one that fills a new file or sends a write.
+func TestHoldWritesSelectsTheWrite(t *testing.T) {
+	dir := t.TempDir()
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	received := create(t, filepath.Join(t.TempDir(), "received"))
+	go func() {
+		if c, err := l.Accept(); err == nil {
+			defer c.Close()
+			io.Copy(struct{ io.Writer }{received}, c)
+		}
+	}()
+	for writer, isHeld := range map[string]func() bool{
+		"file " + dir + "/k": func() bool {
+			info, err := os.Stat(dir + "/k.new")
+			return err == nil && info.Size() == 0
+		},
+		"steps " + l.Addr().String(): func() bool {
+			text, _ := os.ReadFile(received.Name())
+			return strings.HasSuffix(string(text), "get,")
+		},
+	} {
+		cmd := exec.Command(os.Args[0])
+		cmd.Env = append(os.Environ(), "WRITER="+writer)
+		p, err := child.Start(cmd)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer p.Kill()
+		if strings.HasPrefix(writer, "steps") {
+			await(t, "the connection", func() bool { return size(received) > 0 })
+		} else {
+			await(t, "the first file", func() bool { _, err := os.Stat(dir + "/k"); return err == nil })
+		}
+		release, servers, err := procs.HoldWrites(procs.Target{
+			Processes: procs.IDs{p.Pid()}, Dir: "/nowhere", Shared: dir, Limit: time.Minute,
+			IsWrite: func(message []byte) bool { return string(message) == "set 7," },
+		})
+		if errors.Is(err, errors.ErrUnsupported) {
+			t.Skipf("this system forbids ptrace: %v", err)
+		} else if err != nil || len(servers) > 0 {
+			t.Fatalf("%s: held a message to %q, with the error %v; want a known write", writer, servers, err)
+		}
+		await(t, "the held write of "+writer, isHeld)
+		release()
 	}
 }
 

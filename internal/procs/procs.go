@@ -6,7 +6,16 @@
 // [HoldWrites] stops the writing threads there with ptrace, as a debugger would.
 package procs
 
-import "time"
+import (
+	"errors"
+	"time"
+)
+
+// An unsupported error says why [HoldWrites] cannot work here. It matches [errors.ErrUnsupported].
+type unsupported string
+
+func (e unsupported) Error() string      { return string(e) }
+func (unsupported) Is(target error) bool { return target == errors.ErrUnsupported }
 
 // IDs are the IDs of processes that descend from this one. A direct child must be awaited
 // with [AwaitExit].
@@ -17,5 +26,10 @@ type Target struct {
 	Processes IDs
 	Ports     []string      // the TCP ports of peers and relays
 	Dir       string        // the replica's private directory
+	Shared    string        // a directory whose new files are writes, or empty
 	Limit     time.Duration // how long to wait for a write
+
+	// IsWrite, if it is set, recognizes some of the messages that are writes. HoldWrites
+	// then lets a few other messages pass, which may be reads or requests for a lock.
+	IsWrite func(message []byte) bool
 }

@@ -2,8 +2,6 @@
 
 package procs
 
-import "errors"
-
 // Descendants returns nothing on this system.
 func Descendants(int) []int { return nil }
 
@@ -12,5 +10,5 @@ func AwaitExit(int) {}
 
 // HoldWrites fails on this system.
 func HoldWrites(Target) (release func(), servers []string, err error) {
-	return nil, nil, errors.New("holding a write needs Linux")
+	return nil, nil, unsupported("holding a write needs Linux")
 }
