@@ -130,6 +130,9 @@ func (c *Checker) Check(h *history.History) Finding {
 		f.unknown("the arena records %s, but the history has nothing to check", c.Needs)
 	} else {
 		f.Verdict, f.Reason = Skipped, "the arena does not record "+c.Needs
+		if h.Terms.Arena == "fleet" {
+			f.Reason = "the service's responses have no " + c.Needs
+		}
 	}
 	return f
 }

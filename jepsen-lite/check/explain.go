@@ -29,6 +29,8 @@ type Explanation struct {
 	Around  []string `json:"around"`           // lines of the history, the proof marked with >
 	Run     string   `json:"run"`
 	Replay  string   `json:"replay,omitempty"`
+
+	service bool // the reader tests a service, and need not know Tenure's rules
 }
 
 var claims = map[Claim]string{
@@ -38,10 +40,30 @@ var claims = map[Claim]string{
 	ClaimL: "liveness: leases last, keys become available again, nothing leaks",
 }
 
+// promise says what a violation breaks, in words that apply to any service.
+func promise(v Violation, model string) string {
+	switch {
+	case v.Checker == Epochs.Name:
+		return "single ownership: each epoch (fencing token) has one owner, and no response has a lower one than an earlier response"
+	case v.Checker == Available.Name:
+		return "recovery: every key accepts a write again after the last fault"
+	case v.Checker != Data.Name:
+		return claims[v.Claim]
+	case model == history.ModelLater:
+		return "the model later: acknowledged work runs, not before it is due, and with --once only once"
+	case model == history.ModelRegister || model == history.ModelCounter:
+		return "the model " + model + ": every read agrees with one order of the writes"
+	}
+	return "the model set: a read returns every acknowledged write exactly once, and no refused one"
+}
+
 // Explain gathers what a history tells around a violation.
 func Explain(h *history.History, v Violation) Explanation {
 	from, to := v.From-2*h.Terms.TTL, v.To
 	x := Explanation{Violation: v, Broken: claims[v.Claim], Replay: h.Terms.Replay}
+	if h.Terms.Arena == "fleet" {
+		x.service, x.Broken = true, promise(v, h.Terms.Model)
+	}
 	x.Run = fmt.Sprintf("seed %d, arena %s", h.Terms.Seed, h.Terms.Arena)
 	if h.Terms.Commit != "" {
 		x.Run += ", commit " + h.Terms.Commit
@@ -208,7 +230,11 @@ func line(e *history.Event, proof bool) string {
 // String writes the explanation for people.
 func (x Explanation) String() string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "VIOLATION %s/%s of key %q: %s\n", x.Checker, x.Rule, x.Key, input.Escape(x.Sentence))
+	rule, chains := " "+x.Checker+"/"+x.Rule, "chains"
+	if x.service {
+		rule, chains = "", "owners"
+	}
+	fmt.Fprintf(&b, "VIOLATION%s of key %q: %s\n", rule, x.Key, input.Escape(x.Sentence))
 	if x.Amount != "" {
 		fmt.Fprintf(&b, "  amount:  %s\n", input.Escape(x.Amount))
 	}
@@ -216,7 +242,7 @@ func (x Explanation) String() string {
 	for _, part := range []struct {
 		title string
 		lines []string
-	}{{"chains", x.Chains}, {"faults", x.Faults}, {"leaders", x.Leaders}, {"logs", x.Logs}, {"history", x.Around}} {
+	}{{chains, x.Chains}, {"faults", x.Faults}, {"leaders", x.Leaders}, {"logs", x.Logs}, {"history", x.Around}} {
 		if len(part.lines) == 0 {
 			continue
 		}

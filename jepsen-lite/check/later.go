@@ -16,7 +16,8 @@ const earlyTolerance = 10 * time.Millisecond
 // checkLater checks a service whose writes schedule work, and whose reads return the work
 // that has run. R1: reads return acknowledged work within Terms.Available of being due, or of the
 // last fault or quarantine if that is later. R2: no work runs early. W3: all work was
-// requested. Work may run more than once, also because a fault has undone its result.
+// requested. Work may run more than once, also because a fault has undone its result. W7: with
+// Terms.Once, no read returns work twice.
 func checkLater(h *history.History, f *Finding) {
 	byKey := h.ByKey()
 	slow := slices.ContainsFunc(h.Events, func(e history.Event) bool {
@@ -35,12 +36,19 @@ func checkLater(h *history.History, f *Finding) {
 			}
 		}
 		var ran history.Set
-		decided, starved := false, false
+		var decided, starved, repeated bool
 		for _, read := range reads {
 			f.Looked++
 			for _, v := range read.Complete.Values.Without(ran, 1<<20) {
 				ran.Add(v)
 				f.ranTooSoon(h, writes[v], v, read)
+			}
+			if twice := read.Complete.Twice; h.Terms.Once && len(twice) > 0 && !repeated {
+				repeated = true
+				f.violate(Violation{
+					Rule: "W7", Claim: ClaimB, Key: key, Amount: "work that ran more than once: " + ranges(twice),
+					Sentence: fmt.Sprintf("work %d of %s had run more than once by %s", twice[0].First, key, at(read.Return)),
+				}, read.Complete)
 			}
 			overdue, calm := overdueBefore(h, byKey[key], read)
 			if !calm {
@@ -82,15 +90,27 @@ func (f *Finding) ranTooSoon(h *history.History, write *history.Op, value uint64
 }
 
 // overdueBefore returns the time before which work must have been due for a read to require
-// it, and whether the service was undisturbed from then on.
+// it, and whether the service was undisturbed from then on. A replica that is left down is no
+// disturbance once its successor serves the key.
 func overdueBefore(h *history.History, ops []*history.Op, read *history.Op) (overdue time.Duration, calm bool) {
 	overdue = read.Call - h.Terms.Available
 	overdue -= stalled(h, overdue, read.Call)
-	if overdue < 0 || overloaded(h, overdue, read.Call) || faultBetween(h, overdue, read.Return, func(kind string) bool { return kind != history.Stall }) {
+	disturbs := func(s history.Span) bool {
+		active := s.From <= read.Return && s.To >= overdue && s.Event.F != history.Stall
+		return active && !(s.Event.Msg == history.LeftDown && s.To > read.Return && acceptedWrite(ops, s.From, overdue))
+	}
+	if overdue < 0 || overloaded(h, overdue, read.Call) || slices.ContainsFunc(h.Faults, disturbs) {
 		return overdue, false
 	}
 	return overdue, !slices.ContainsFunc(ops, func(op *history.Op) bool {
 		e := op.Complete
 		return e != nil && overdue <= e.T && e.T <= read.Return && strings.Contains(e.Msg, tenanterr.ErrQuarantined.Error())
+	})
+}
+
+// acceptedWrite reports whether a write was sent and acknowledged within a period.
+func acceptedWrite(ops []*history.Op, from, to time.Duration) bool {
+	return slices.ContainsFunc(ops, func(op *history.Op) bool {
+		return op.Invoke.F == history.Put && op.Outcome == history.OK && from < op.Call && op.Return <= to
 	})
 }

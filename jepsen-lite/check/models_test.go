@@ -34,6 +34,10 @@ func (c *clients) fault(from, to time.Duration, kind string) *clients {
 	return c.span(from, to, history.Event{Kind: history.Fault, F: kind}, history.Event{Kind: history.Heal})
 }
 
+func (c *clients) leftDown(from, to time.Duration) *clients {
+	return c.span(from, to, history.Event{Kind: history.Fault, F: "kill-holder", Msg: history.LeftDown}, history.Event{Kind: history.Heal})
+}
+
 func (c *clients) slowScenarios() *clients {
 	c.events = append(c.events, history.Event{T: 3 * time.Millisecond, Kind: history.Note, F: history.NotAchieved, Msg: history.SlowScenarios})
 	return c
@@ -90,6 +94,8 @@ func TestModels(t *testing.T) {
 		"a result that is lost":       {later, "R1", first().read(200, 201, 1).read(2000, 2001)},
 		"work that runs again":        {later, "valid", first().read(200, 201, 1).fault(300, 400, "kill-holder").read(500, 501).read(2000, 2001, 1)},
 		"work that a fault delays":    {later, "valid", first().fault(50, 1500, "kill-holder").read(2000, 2001).read(2600, 2601, 1)},
+		"work that a takeover loses":  {later, "R1", first().leftDown(50, 2500).write(300, 301, 2, ok).read(2000, 2001, 2).read(4000, 4001, 1, 2)},
+		"work before the takeover":    {later, "valid", first().leftDown(50, 2500).write(1500, 1501, 2, ok).read(2000, 2001).read(4000, 4001, 1, 2)},
 		"work that a stall delays":    {later, "valid", first().fault(500, 1900, history.Stall).read(2000, 2001).read(4000, 4001, 1)},
 		"a starved service":           {later, "unknown", first().slowScenarios().fault(1500, 1550, history.Stall).read(2000, 2001)},
 		"starved, then unknown work":  {later, "W3", first().slowScenarios().fault(1500, 1550, history.Stall).read(2000, 2001).read(2002, 2003, 99)},

@@ -206,7 +206,7 @@ func (t *Tenure) describe(by time.Duration) string {
 // that rose without need, nor the order of what was under way at the same time.
 var Epochs = Checker{
 	Name:  "epochs",
-	Sees:  "an epoch that is used twice, or does not rise from tenure to tenure",
+	Sees:  "an epoch that is used twice, or does not rise with each new owner",
 	Blind: "overlaps, data, the order of concurrent operations",
 	Needs: history.TellsEpochs,
 	check: checkEpochs,

@@ -89,8 +89,8 @@ const (
 )
 
 // newestVersion is the newest history format. Version 2 adds the floor's state
-// and on-demand tenants, version 3 adds alarms, and version 4 adds models.
-const newestVersion = 4
+// and on-demand tenants, version 3 adds alarms, version 4 adds models, and version 5 adds [Terms.Once].
+const newestVersion = 5
 
 // Stall is the fault that no plan asked for: the host lets a process wait for its
 // turn, or for its disk. What happens meanwhile has a cause.
@@ -106,6 +106,12 @@ const (
 
 // SlowScenarios starts the Msg of a [NotAchieved] note if the scenarios took over twice their planned time.
 const SlowScenarios = "short races: "
+
+// What Msg says of the kills at the end of a run of [ModelLater].
+const (
+	LeftDown   = "left-down"  // the other replicas must run the pending work of one that is not restarted
+	Unattended = "unattended" // all replicas restart, and must run the pending work without requests
+)
 
 // The models of a service's keys, which say what a [Put] does and what a [List] returns.
 const (
@@ -257,6 +263,8 @@ type Terms struct {
 	Model string `json:"model,omitempty"`
 	// Delay is how long after its write the work of [ModelLater] is due.
 	Delay time.Duration `json:"delay,omitempty"`
+	// Once says that the work of [ModelLater] must not run twice.
+	Once bool `json:"once,omitempty"`
 }
 
 // What an arena can tell.

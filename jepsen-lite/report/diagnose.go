@@ -12,25 +12,28 @@ import (
 	"example.com/tenure/jepsen-lite/plan"
 )
 
-// The mistakes that most often explain a violation in a user's service.
+// The mistakes that most often explain a violation in a user's service, which need not use Tenure.
 const (
-	lateOverwrite = "the store accepted a write from an old owner. Check the epoch in the store."
-	lateAck       = "the old owner acknowledged after its successor had read. Seal before you read, and check the seal and the lease after each write."
+	lateOverwrite = "the store accepted a write from an old owner. Check the epoch in the store (a fencing token), atomically with each write."
+	lateAck       = "an old owner acknowledged a write after its successor had loaded the data. A new owner must lock out older epochs before it loads, and an owner must check its lease after each write."
 	earlyAck      = "a write is acknowledged before it is stored."
-	staleState    = "an owner started from old state. Drop caches with the lease, and read the store after sealing it."
-	staleOwner    = "an owner served after its lease expired. Check the lease for every request, also for reads."
+	staleState    = "an owner started from old state. Drop caches with the lease, and lock out older epochs before loading the data."
+	staleOwner    = "an owner served after its lease or lock had ended. Check it for every request, also for reads."
 	lateFence     = "an owner overestimates its lease. Count it from before the renewal is sent, and keep a margin."
 	staleRead     = "a read is served from an old copy, such as a cache or a replica that is not the owner."
 	lostUpdate    = "concurrent writes to a key overwrite each other. Serialize them."
 	paginated     = "a read returns only one page of the values. Raise its limit."
+	notLoaded     = "a new owner does not load the work that its predecessor left pending."
 	lostTimer     = "timers are not restored after a crash until a request arrives. Store the due time, and wake the key for it."
 	lostWork      = "work is acknowledged before it is stored, or marked as done before it has run."
-	slowWork      = "the service needs longer than Available for its backlog. Raise that limit, or lower the rate."
+	slowWork      = "the service needs longer than --available (Config.Available) for its backlog. Raise that limit, or lower the rate."
 	earlyWork     = "pending work runs without a check of its due time, for example when a key is opened."
+	oldTimers     = "the timers of an old owner still fire. Cancel them with the lease, and check the epoch when the work commits."
+	notMarked     = "work is not marked as done in the transaction that stores its result."
 	sharedEpoch   = "two replicas use one lease, or a replica that only forwards is reported as the owner."
-	repeated      = "a request was retried without an idempotency key."
-	phantom       = "a write that is reported as refused can take effect, or the store is shared with another run."
-	noRecovery    = "the service does not recover from this fault, or needs longer than Available. See log/."
+	repeated      = "a write was retried without an idempotency key, by the service or by its client library."
+	phantom       = "a write that is reported as refused (--refused or ErrRefused) can take effect, or the store is shared with another run."
+	noRecovery    = "the service does not recover from this fault, or needs longer than --available (Config.Available). See log/."
 )
 
 // mostMistakes limits the candidates of one diagnosis.
@@ -40,7 +43,7 @@ const mostMistakes = 3
 type diagnosis struct {
 	what, how string
 	fault     *history.Span // nil if none came before
-	mistakes  []string      // those that fit the evidence, the likeliest first
+	mistakes  []string      // those that fit the evidence; a single one is reported as likely
 }
 
 // suspect adds mistakes if the evidence fits them.
@@ -111,6 +114,8 @@ func (d *diagnoser) diagnose(v check.Violation) diagnosis {
 	case v.Rule == "L1" && d.Terms.Arena == plan.Fleet:
 		out.how = strings.Join(lastErrors(d.History, v.Key, v.To), "; ")
 		out.suspect(true, noRecovery)
+	case v.Rule == "W7" && d.Terms.Model == history.ModelLater:
+		out.suspect(true, oldTimers, notMarked, repeated)
 	case v.Rule == "R1" && len(ops) == 2:
 		var ranBefore, ranLater bool
 		for _, op := range d.byKey[v.Key] {
@@ -119,6 +124,7 @@ func (d *diagnoser) diagnose(v check.Violation) diagnosis {
 			}
 		}
 		out.suspect(ranBefore, lateOverwrite, staleState, earlyAck)
+		out.suspect(!ranBefore && !d.afterRestartOfAll(ops[1]), notLoaded)
 		out.suspect(ranLater || out.fault != nil && out.fault.From-ops[0].Return < d.Terms.Delay, lostTimer)
 		out.suspect(!ranLater && d.bySuccessor(ops[0]), lateOverwrite, staleState)
 		out.suspect(!ranLater, lostWork)
@@ -132,6 +138,7 @@ func (d *diagnoser) diagnose(v check.Violation) diagnosis {
 			d.who(ops[0]), seconds(ops[0].Return), d.who(ops[1]), cmp.Or(list(ops[1].Complete.Values.Without(nil, 9)), "0"), seconds(ops[1].Return))
 	case v.Rule == "W7" && !d.isSet():
 		out.suspect(true, repeated)
+		out.suspect(slices.ContainsFunc(d.byKey[v.Key], func(op *history.Op) bool { return op.Outcome == history.Fail }), phantom)
 	case (v.Rule == "W2" || v.Rule == "W5") && len(ops) == 2:
 		return d.lost(ops[0], ops[1])
 	case v.Rule == "S2" && len(ops) == 2 && ops[0].Complete.Epoch != ops[1].Complete.Epoch:
@@ -178,7 +185,7 @@ func (d *diagnoser) lost(before, read *history.Op) diagnosis {
 	out := d.whyLost(before, read)
 	out.what = fmt.Sprintf("%s lost %s: %s", key, kind, list(missing))
 	out.how = fmt.Sprintf("%s %s %d at %s; a read from %s lacked it at %s", d.who(before), verb, value, seconds(before.Return), d.who(read), seconds(read.Return))
-	if isOlder(read, before) {
+	if isOlder(read, before) || d.isolated(read) != nil {
 		out.what = fmt.Sprintf("%s was served by two owners: a read lacks the writes %s", key, list(missing))
 	}
 	return out
@@ -199,6 +206,11 @@ func (d *diagnoser) whyLost(before, read *history.Op) (out diagnosis) {
 		out.suspectOldOwner()
 		return out
 	}
+	if out.fault = d.isolated(read); out.fault != nil {
+		out.suspectOldOwner()
+		out.suspect(true, staleRead)
+		return out
+	}
 	during := d.faultBefore(before.Return, "")
 	next := d.faultAround(before.Return)
 	if during != nil && during.To >= before.Return && hits(during, d.owner(before)) {
@@ -206,11 +218,16 @@ func (d *diagnoser) whyLost(before, read *history.Op) (out diagnosis) {
 	} else if during != nil && (during.To < before.Return || before.Complete.Epoch != 0 && !d.bySuccessor(before)) {
 		during = nil // the write was not a successor's
 	}
-	stuck, late := d.stuckIn(before), d.lateWrite(before, read)
+	stuck := d.stuckIn(before)
+	late, proven := d.lateWrite(before, read)
 	if next != nil && (during != nil || next.From > read.Return) {
 		next = nil
 	}
 	out.fault = cmp.Or(stuck, late, during, next, d.faultBefore(read.Return, d.owner(before)))
+	if proven && stuck == nil {
+		out.suspect(true, lateOverwrite)
+		return out
+	}
 	out.suspect(d.isPage(read), paginated)
 	out.suspect(stuck != nil, lateAck)
 	out.suspect(late != nil, lateOverwrite)
@@ -250,7 +267,7 @@ func (d *diagnoser) long(s *history.Span) bool {
 
 // stuckIn returns the long fault throughout which an old owner's operation was in flight.
 func (d *diagnoser) stuckIn(op *history.Op) *history.Span {
-	for i := range d.Faults {
+	for i := range slices.Backward(d.Faults) { // a pause follows the faults that prepare it
 		s := &d.Faults[i]
 		if d.long(s) && op.Call <= s.From+d.Terms.TTL/10 && op.Return >= s.To-d.Terms.TTL/10 && (op.Complete.Epoch == 0 || op.Complete.Epoch <= d.epochAt(op.Invoke.Key, s.From)) {
 			return s
@@ -267,9 +284,29 @@ func (d *diagnoser) bySuccessor(op *history.Op) bool {
 	})
 }
 
-// lateWrite returns the long fault that delayed a write beyond lost, if read has that
-// write and the successor did not.
-func (d *diagnoser) lateWrite(lost, read *history.Op) *history.Span {
+// isolated returns the scenario's fault that cut the replica off from its servers while it
+// served a read without an epoch.
+func (d *diagnoser) isolated(read *history.Op) *history.Span {
+	for i := range d.Faults {
+		s := &d.Faults[i]
+		aimed := s.Event.Msg == plan.LateRenewal || s.Event.Msg == plan.LostSession
+		if aimed && read.Complete.Epoch == 0 && hits(s, read.Invoke.Node) && s.From <= read.Call && read.Return <= s.To {
+			return s
+		}
+	}
+	return nil
+}
+
+// afterRestartOfAll reports whether a read came after the final restart of the model later.
+func (d *diagnoser) afterRestartOfAll(read *history.Op) bool {
+	last := d.faultBefore(read.Call, "")
+	return last != nil && last.Event.Msg == history.Unattended
+}
+
+// lateWrite returns the long fault that delayed a write beyond lost, if read has that write
+// and the successor did not. The old owner could also have applied the write to a stale cache
+// after it had regained the key. proven is true if its response rules that out.
+func (d *diagnoser) lateWrite(lost, read *history.Op) (fault *history.Span, proven bool) {
 	var successorHad history.Set // nil if it was not read
 	for _, op := range d.byKey[read.Invoke.Key] {
 		if op.Invoke.F == history.List && op.Outcome == history.OK && op.Return < read.Call && op.Call >= lost.Call &&
@@ -278,20 +315,27 @@ func (d *diagnoser) lateWrite(lost, read *history.Op) *history.Span {
 		}
 	}
 	if successorHad == nil || d.Terms.Model == history.ModelCounter {
-		return nil
+		return nil, false
 	}
-	for i := range d.Faults {
+	for i := range slices.Backward(d.Faults) {
 		s := &d.Faults[i]
-		if d.long(s) && s.From <= lost.Return && lost.Return <= s.To && slices.ContainsFunc(d.byKey[read.Invoke.Key], func(op *history.Op) bool {
+		if !d.long(s) || lost.Return < s.From || s.To < lost.Return {
+			continue
+		}
+		for _, op := range d.byKey[read.Invoke.Key] {
 			inFlight := op.Invoke.F == history.Put && op.Call <= s.From+d.Terms.TTL/10 && op.Return > lost.Return
-			// A write that waited for a later epoch is not late.
-			waited := op.Complete == nil || op.Complete.Epoch > lost.Complete.Epoch || strings.Contains(op.Complete.Msg, "context ")
-			return inFlight && !waited && read.Complete.Values.Has(op.Invoke.Value) && !successorHad.Has(op.Invoke.Value)
-		}) {
-			return s
+			waited := op.Complete == nil || op.Complete.Epoch > lost.Complete.Epoch // for a later epoch
+			if !inFlight || waited || !read.Complete.Values.Has(op.Invoke.Value) || successorHad.Has(op.Invoke.Value) {
+				continue
+			}
+			onWaking := (op.Complete.T - s.To).Abs() < d.Terms.TTL/4
+			if onWaking && (op.Outcome != history.OK || op.Complete.Epoch != 0) {
+				return s, true
+			}
+			fault = cmp.Or(fault, s)
 		}
 	}
-	return nil
+	return fault, false
 }
 
 // epochAt returns the highest epoch that had been reported for a key by t.

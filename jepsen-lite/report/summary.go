@@ -37,12 +37,41 @@ func (r *Report) summary() []string {
 		for _, note := range r.untested() {
 			lines = append(lines, "  not tested: "+note)
 		}
-		return lines
+		return append(lines, r.repeatedWork()...)
 	}
+	lines = append(lines, r.repeatedWork()...)
 	if replay := r.history.Terms.Replay; replay != "" {
 		lines = append(lines, "replay: "+replay)
 	}
 	return lines
+}
+
+// repeatedWork counts the work that a read returned more than once.
+func (r *Report) repeatedWork() []string {
+	if r.history.Terms.Model != history.ModelLater {
+		return nil
+	}
+	repeated := 0
+	for _, ops := range r.history.ByKey() {
+		var seen history.Set
+		for _, op := range ops {
+			if op.Outcome != history.OK {
+				continue
+			}
+			for _, value := range op.Complete.Twice.Without(seen, 1<<20) {
+				seen.Add(value)
+				repeated++
+			}
+		}
+	}
+	line := fmt.Sprintf("  repeated work: %d jobs ran more than once", repeated)
+	switch {
+	case repeated == 0:
+		line = "  repeated work: none in the reads"
+	case !r.history.Terms.Once:
+		line += ". That is allowed without --once or Config.Once"
+	}
+	return []string{line}
 }
 
 // isFleet reports whether the history is that of a service's clients.
@@ -114,6 +143,9 @@ func (r *Report) violationSummary() []string {
 	}
 	first := violations[0]
 	header := fmt.Sprintf("VIOLATION %s/%s in seed %d", first.Checker, first.Rule, r.history.Terms.Seed)
+	if r.history.Terms.Arena == plan.Fleet {
+		header = fmt.Sprintf("VIOLATION in seed %d", r.history.Terms.Seed)
+	}
 	if total > 1 {
 		header += fmt.Sprintf(", and %d more", total-1)
 	}
@@ -134,7 +166,11 @@ func (r *Report) violationSummary() []string {
 		if found.how != "" {
 			lines = append(lines, "   "+found.how)
 		}
-		lines = append(lines, "   after:  "+describe(found.fault), "   likely: "+found.mistakes[0])
+		label := "   likely: "
+		if len(found.mistakes) > 1 {
+			label = "    maybe: "
+		}
+		lines = append(lines, "   after:  "+describe(found.fault), label+found.mistakes[0])
 		for _, other := range found.mistakes[1:] {
 			lines = append(lines, "       or: "+other)
 		}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -17,6 +18,8 @@ import (
 // A script builds the history of a service with a TTL of 1 s. Times are in milliseconds.
 type script struct {
 	key    string
+	model  string
+	once   bool
 	events []history.Event
 }
 
@@ -42,7 +45,7 @@ func (s *script) read(at time.Duration, owner string, epoch uint64, values ...ui
 
 func (s *script) report(t *testing.T, coverage map[string]int) *report.Report {
 	t.Helper()
-	terms := &history.Terms{Arena: "fleet", TTL: time.Second, Replay: "again", Coverage: coverage}
+	terms := &history.Terms{Arena: "fleet", TTL: time.Second, Replay: "again", Coverage: coverage, Model: s.model, Once: s.once}
 	var text strings.Builder
 	for _, e := range append(append([]history.Event{{Kind: history.Run, Terms: terms}}, s.events...), history.Event{T: time.Minute, Kind: history.End}) {
 		if err := json.NewEncoder(&text).Encode(e); err != nil {
@@ -81,7 +84,7 @@ var mistakes = map[string]func(*script){
 		s.read(2200, "r2", 2, 1, 3)
 		s.read(4500, "r1", 3, 1, 2)
 	},
-	"Seal before you read": func(s *script) {
+	"before it loads": func(s *script) {
 		s.write(990, 3010, "r1", 1, 2)
 		s.read(3500, "r2", 2, 1)
 	},
@@ -93,7 +96,7 @@ var mistakes = map[string]func(*script){
 		s.write(2100, 2110, "r2", 2, 2)
 		s.read(4500, "r1", 3, 1)
 	},
-	"served after its lease expired": func(s *script) {
+	"served after its lease": func(s *script) {
 		s.write(2100, 2110, "r2", 2, 2)
 		s.read(3010, "r1", 1, 1)
 	},
@@ -119,8 +122,13 @@ func TestSummaryNamesTheMistake(t *testing.T) {
 				t.Errorf("the summary lacks %q:\n%s", want, summary)
 			}
 		}
-		if _, first, _ := strings.Cut(summary, "likely: "); !strings.Contains(strings.Split(first, "\n")[0], likely) {
-			t.Errorf("%q is not the first candidate:\n%s", likely, summary)
+		_, candidates, _ := strings.Cut(summary, "3.00s\n")
+		first, _, _ := strings.Cut(candidates, "\n")
+		if !strings.Contains(first, likely) || strings.Contains(first, "likely: ") == strings.Contains(candidates, " or: ") {
+			t.Errorf("%q must be the first candidate, and likely only if it is alone:\n%s", likely, summary)
+		}
+		if jargon := regexp.MustCompile(`claim|\bseal|\bgate|\b[WSRL][0-9]\b|[Tt]enure`).FindString(summary + rest); jargon != "" {
+			t.Errorf("the report says %q:\n%s\n%s", jargon, summary, rest)
 		}
 		if strings.Contains(rest, `"kind"`) || strings.Contains(rest, "linear") {
 			t.Errorf("the report has raw history or a checker that cannot apply:\n%s", rest)
@@ -152,7 +160,7 @@ func TestStarvedRunIsUnknown(t *testing.T) {
 func TestPageStartsWithARowPerReplica(t *testing.T) {
 	s := paused()
 	s.write(10, 20, "r1", 1, 1)
-	mistakes["served after its lease expired"](s)
+	mistakes["served after its lease"](s)
 	var page strings.Builder
 	if err := s.report(t, nil).HTML(&page); err != nil {
 		t.Fatal(err)
@@ -174,8 +182,41 @@ func TestSummaryListsEveryMistakeThatFits(t *testing.T) {
 	s.write(2100, 2110, "r2", 2, 3)
 	s.read(4500, "r1", 3, 1, 2)
 	summary, _ := summaryOf(t, s.report(t, nil))
-	if !strings.Contains(summary, "likely: an owner started from old state") || !strings.Contains(summary, "or: the store accepted a write") {
+	if !strings.Contains(summary, "maybe: an owner started from old state") || !strings.Contains(summary, "or: the store accepted a write") {
 		t.Error(summary)
+	}
+}
+
+// The text of the late write's error must not matter, but its time does.
+func TestLateWriteIsLikelyOnlyIfProven(t *testing.T) {
+	for failedAt, want := range map[time.Duration]string{3010: "likely: the store accepted", 4400: "maybe: the store accepted"} {
+		s := paused()
+		s.write(10, 20, "r1", 1, 1)
+		s.write(990, failedAt, "", 0, 2)
+		s.events[len(s.events)-1].Msg = "503: context deadline exceeded"
+		s.write(2100, 2110, "r2", 2, 3)
+		s.read(2200, "r2", 2, 1, 3)
+		s.read(4500, "r1", 3, 1, 2)
+		if summary, _ := summaryOf(t, s.report(t, nil)); !strings.Contains(summary, want) {
+			t.Errorf("want %q:\n%s", want, summary)
+		}
+	}
+}
+
+func TestSummaryCountsRepeatedWork(t *testing.T) {
+	for once, want := range map[bool]string{false: "VALID", true: "VIOLATION"} {
+		s := &script{key: "k", model: history.ModelLater, once: once}
+		for value := range uint64(3) {
+			s.write(10, 20, "r1", 1, value+1)
+		}
+		for _, twice := range []history.Set{history.SetOf(1), history.SetOf(1, 3)} {
+			s.read(2000, "r1", 1, 1, 2, 3)
+			s.events[len(s.events)-1].Twice = twice
+		}
+		summary, _ := summaryOf(t, s.report(t, nil))
+		if !strings.HasPrefix(summary, want) || !strings.Contains(summary, "2 jobs ran more than once") || strings.Contains(summary, "--once") == once {
+			t.Errorf("once is %t, want %s:\n%s", once, want, summary)
+		}
 	}
 }
 
