@@ -92,14 +92,21 @@ type Config struct {
 	Model string
 	// Delay is how long after a Write the work of [ModelLater] is due. It must not run
 	// earlier. Without any request, it must run within Available of being due or of the
-	// last fault, whichever is later. It may run more than once.
+	// last fault, whichever is later. It may run more than once, unless Once is set.
 	Delay time.Duration
+	// Once makes it a violation if a Read returns the work of [ModelLater] twice.
+	// Otherwise the summary only counts such work.
+	Once bool
 
 	// Relays names the other servers that replicas use, as HOST:PORT. A replica that
 	// dials the address in [Replica.Relays] instead gets network faults on that link.
-	// Use the name "cluster" for a standalone lease cluster. Any other server is
-	// treated as a store, whose relay holds a paused owner's writes in flight.
+	// The servers may hold locks, data or both. Scenarios hold writes on their way
+	// there, and delay or lose the responses. The name "cluster" means a lease server.
 	Relays map[string]string
+	// RelayHost is the IP address on which all relays listen, default 127.0.0.1. For
+	// replicas in containers, use this machine's address on their network. The relays
+	// have no access control.
+	RelayHost string
 
 	// TTL is the TTL of the service's leases. It determines how long faults last.
 	TTL time.Duration
@@ -186,6 +193,8 @@ func (c *Config) validate() error {
 		return invalid("Model", c.Model, "one of %q", history.Models())
 	case c.Delay < 0 || c.Delay > time.Hour || c.Delay > 0 && c.Model != ModelLater:
 		return invalid("Delay", c.Delay, "from 0 to 1h with the model %q, and otherwise 0", ModelLater)
+	case c.Once && c.Model != ModelLater:
+		return invalid("Once", c.Once, "false unless the model is %q; the other models never allow a repetition", ModelLater)
 	case c.Rate < 1 || c.Rate > 100_000:
 		return invalid("Rate", c.Rate, "from 1 to 100000")
 	case c.Timeout < time.Millisecond:
@@ -377,7 +386,7 @@ func (r *run) do(ctx context.Context) (*report.Report, error) {
 	a, err := fleet.Open(ctx, fleet.Config{
 		Adapter: r.cfg.Fleet, Replicas: r.cfg.Replicas, Ports: r.cfg.Ports, Keys: r.cfg.Keys,
 		Timeout: r.cfg.Timeout, Rate: r.cfg.Rate, Dir: r.dir, Kinds: r.cfg.Faults, Start: r.cfg.Start, Relays: r.cfg.Relays,
-		Model: r.cfg.Model, Delay: r.cfg.Delay, FreshKeys: r.defaultKeys, Logf: r.log,
+		Model: r.cfg.Model, Delay: r.cfg.Delay, Once: r.cfg.Once, RelayHost: r.cfg.RelayHost, FreshKeys: r.defaultKeys, Logf: r.log,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("start the fleet: %w", err)

@@ -7,7 +7,6 @@ import (
 	"maps"
 	"math/rand/v2"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -38,40 +37,53 @@ type aimer struct {
 	ttl, limit time.Duration
 	next       Replica // the replica that most likely owns a key
 
-	lateWrites int      // the scenarios that held a write until after a takeover
-	lateAt     []string // the servers that those writes went to, which may not be stores
-	notHeld    error    // why the last attempt to hold one failed
+	holds holdRecord
+}
+
+func newAimer(a *Arena, p *plan.Plan) *aimer {
+	m := &aimer{target: newTarget(a), rng: rand.New(rand.NewPCG(p.Seed, 0x61696d)), ttl: time.Duration(p.TTL), limit: time.Duration(p.Available)}
+	m.next = a.replicas[m.rng.IntN(len(a.replicas))]
+	return m
 }
 
 func (a *Arena) aim(ctx context.Context, p *plan.Plan) error {
-	m := &aimer{target: newTarget(a), rng: rand.New(rand.NewPCG(p.Seed, 0x61696d)), ttl: time.Duration(p.TTL), limit: time.Duration(p.Available)}
-	m.next = a.replicas[m.rng.IntN(len(a.replicas))]
+	m := newAimer(a, p)
+	queue := slices.Clone(p.Aimed)
+	if i := slices.Index(queue, plan.LostResponse); i > 0 && a.cfg.Model == history.ModelCounter {
+		// Each write with an unknown outcome hides one repeated increment, and pauses cause many.
+		queue = slices.Insert(slices.Delete(queue, i, i+1), 0, plan.LostResponse)
+		m.next = a.replicas[m.likelyOwner(a.replicas, a.cfg.Keys)] // so can refusals
+	}
 	start, planned := time.Now(), p.AimedTime()
 	achieved, stuck := make(map[string]bool), false
-	for _, name := range p.Aimed {
-		if achieved[name] && time.Since(start) > planned*4/3 {
+	for i := 0; i < len(queue); i++ {
+		name := queue[i]
+		if achieved[name] && time.Since(start) > planned*4/3 && (name != plan.LateWrite || m.holds.failure() == nil) {
 			m.Record(history.Event{Kind: history.Note, Msg: "skipped a repetition of " + name + ": the run is behind schedule"})
-			continue
+		} else {
+			err := m.run(ctx, name)
+			achieved[name] = achieved[name] || err == nil
+			switch unserved := new(unservedError); {
+			case ctx.Err() != nil:
+				return nil
+			case errors.Is(err, errNotOwner), errors.As(err, &unserved):
+				m.Record(history.Event{Kind: history.Note, F: history.NotAchieved, Key: unserved.key, Msg: name + ": " + err.Error()})
+				stuck = true
+			case err != nil:
+				return fmt.Errorf("%s: %w", name, err)
+			}
 		}
-		err := m.run(ctx, name)
-		achieved[name] = achieved[name] || err == nil
-		switch unserved := new(unservedError); {
-		case ctx.Err() != nil:
-			return nil
-		case errors.Is(err, errNotOwner), errors.As(err, &unserved):
-			m.Record(history.Event{Kind: history.Note, F: history.NotAchieved, Key: unserved.key, Msg: name + ": " + err.Error()})
-			stuck = true
-		case err != nil:
-			return fmt.Errorf("%s: %w", name, err)
-		case name != plan.LateRenewal: // which a plan does not require
+		if i == len(queue)-1 && m.holds.failure() != nil && len(queue) < len(p.Aimed)+extraLateWrites {
+			queue = append(queue, plan.LateWrite)
+		}
+	}
+	achieved[plan.LateWrite] = achieved[plan.LateWrite] && m.holds.failure() == nil
+	for _, name := range []string{plan.LateWrite, plan.Overlap, plan.Crash} { // which a plan requires
+		if achieved[name] {
 			m.Record(history.Event{Kind: history.Note, F: history.Achieved, Msg: name})
 		}
 	}
-	if m.lateWrites == 0 && m.notHeld != nil {
-		a.untested("a missing epoch check in the store, except by chance: a pause alone held no write (%v). Put the store behind --relay or Config.Relays", m.notHeld)
-	} else if slices.Sort(m.lateAt); len(m.lateAt) > 0 {
-		a.untested("a missing epoch check in other stores: writes were held only on their way to %s. If that is not your store, put it behind --relay or Config.Relays", strings.Join(slices.Compact(m.lateAt), " and "))
-	}
+	m.noteHolds()
 	if took := time.Since(start); planned > 0 && took > 2*planned && !stuck {
 		m.Record(history.Event{Kind: history.Note, F: history.NotAchieved, Msg: history.SlowScenarios + fmt.Sprintf(
 			"the scenarios took %v instead of about %v, because takeovers were slow or the machine is overloaded", took.Round(time.Second), planned.Round(time.Second))})
@@ -88,6 +100,8 @@ func (m *aimer) run(ctx context.Context, name string) error {
 	script := map[string]func(*attempt, context.Context) error{
 		plan.LateWrite: (*attempt).lateWrite, plan.Overlap: (*attempt).overlap,
 		plan.LateRenewal: (*attempt).lateRenewal, plan.Crash: (*attempt).crash,
+		plan.LostResponse: (*attempt).lostResponse, plan.LostSession: (*attempt).lostSession,
+		history.LeftDown: (*attempt).leftDown,
 	}[name]
 	for untried := slices.Clone(m.replicas); len(untried) > 0; {
 		if err := m.serve(ctx, m.write, keys, m.next); err != nil {
@@ -157,11 +171,10 @@ type attempt struct {
 	victim   Replica
 	others   []Replica
 
-	before    map[string]uint64 // each key's epoch before the fault
-	heldWrite bool              // the victim is paused with an unfinished write
-	heldAt    []string          // the servers that it goes to
-	streams   []*stream
-	heals     []nemesis.Heal
+	before  map[string]uint64 // each key's epoch before the fault
+	held    hold              // of the paused victim's write
+	streams []*stream
+	heals   []nemesis.Heal
 }
 
 // lateWrite makes a write arrive after the successor's, and then reopens the keys.
@@ -173,10 +186,7 @@ func (t *attempt) lateWrite(ctx context.Context) error {
 	if owned, err = t.takeOverSome(ctx, owned); err != nil {
 		return err
 	}
-	if t.heldWrite {
-		t.lateWrites++
-		t.lateAt = append(t.lateAt, t.heldAt...)
-	}
+	t.holds.add(t.held)
 	successors := append([]Replica{t.next}, t.others...) // each may own some of the keys, and not forward
 	for range 2 {                                        // in a counter, the late write would make up for one lost write
 		persistAll(ctx, t.write, owned, successors, t.ttl, t.ttl/2)
@@ -260,46 +270,17 @@ func (t *attempt) overlap(ctx context.Context) error {
 	return proceed(ctx)
 }
 
-// lateRenewal finds an owner that serves after its lease has expired. A delay of 32% of
-// the TTL exceeds the usual margin, but not the usual timeout of a renewal.
-func (t *attempt) lateRenewal(ctx context.Context) error {
-	peers := names(t.others)
-	if _, ok := t.cfg.Relays[plan.ClusterRelay]; ok {
-		peers = append(peers, plan.ClusterRelay)
-	}
-	self := []string{t.victim.Name}
-	if t.may(plan.Slow) {
-		if _, err := t.inject(ctx, plan.Fault{Kind: plan.Slow, Targets: links(peers, self), Delay: plan.Duration(t.ttl * 32 / 100)}); err != nil {
-			return err
-		}
-		nemesis.Sleep(ctx, t.ttl/2)
-	}
-	t.noteEpochs()
-	if _, err := t.inject(ctx, plan.Fault{Kind: plan.Partition, Targets: links(self, peers)}); err != nil {
-		return err
-	}
-	t.stream(ctx, t.read, t.keys, []Replica{t.victim}, t.ttl/50)
-	// There is no takeover if renewals bypass the relays, so the wait is short.
-	owned := t.stalled(ctx)
-	if err := t.takeOver(ctx, owned, min(t.limit, 2*t.ttl+time.Second)); err != nil {
-		return err
-	}
-	nemesis.Sleep(ctx, t.ttl/10)
-	return nil
-}
-
 // crash loses whatever the owner has not stored, and makes forwarders retry.
 func (t *attempt) crash(ctx context.Context) error {
 	writers := t.burst(ctx, t.others)
 	if t.may(plan.Reset) {
-		peers := slices.Concat(names(t.others), slices.Sorted(maps.Keys(t.cfg.Relays)))
-		heal, err := t.inject(ctx, plan.Fault{Kind: plan.Reset, Targets: links([]string{t.victim.Name}, peers)})
-		if err == nil {
-			err = heal(ctx)
-		}
-		if err != nil {
+		responses := t.setTrap(links([]string{t.victim.Name}, names(t.others)), nil)
+		responses.close()
+		nemesis.Sleep(ctx, underWay)
+		if err := t.reset(ctx, slices.Concat(names(t.others), t.servers())); err != nil {
 			return err
 		}
+		responses.release()
 		nemesis.Sleep(ctx, burstTime) // forwarders back off
 		writers.awaitSteady(ctx, t.ttl/2)
 	}
@@ -307,30 +288,29 @@ func (t *attempt) crash(ctx context.Context) error {
 	if _, err := t.inject(ctx, plan.Fault{Kind: plan.KillHolder, Targets: []string{t.victim.Name}}); err != nil {
 		return err
 	}
-	writers.stop()
+	t.stopStreams()
 	if !t.epochs {
 		return t.takeOver(ctx, t.stalled(ctx), t.limit)
 	}
 	return t.takeOver(ctx, t.keys, t.limit) // a crashed owner's lease may be released immediately
 }
 
-// burst keeps the victim busy with writes, some of which the forwarders pass on.
+// burst keeps the victim busy with writes, some of which the forwarders pass on. It returns
+// the direct ones.
 func (t *attempt) burst(ctx context.Context, forwarders []Replica) *stream {
-	through := append(slices.Repeat([]Replica{t.victim}, directWriters), forwarders...)
-	s := t.stream(ctx, t.write, t.keys, through, 0)
-	s.awaitSteady(ctx, t.ttl/2)
+	direct := t.stream(ctx, t.write, t.keys, slices.Repeat([]Replica{t.victim}, directWriters), 0)
+	t.stream(ctx, t.write, t.keys, forwarders, 0)
+	direct.awaitSteady(ctx, t.ttl/2)
 	nemesis.Sleep(ctx, burstTime+time.Duration(t.rng.Int64N(int64(burstTime))))
-	return s
+	return direct
 }
 
 // freeze pauses the victim with writes in flight, and returns the keys that it owns.
 func (t *attempt) freeze(ctx context.Context, forwarders []Replica) (resume nemesis.Heal, owned []string, err error) {
-	idle := listFiles(t.victim.Shared)
-	writers := t.burst(ctx, forwarders)
-	if resume, err = t.pauseMidWrite(ctx, idle); err != nil {
+	if resume, err = t.pauseMidWrite(ctx, forwarders); err != nil {
 		return nil, nil, err
 	}
-	writers.stop()
+	t.stopStreams()
 	t.noteEpochs()
 	if owned = t.stalled(ctx); len(owned) == 0 {
 		return nil, nil, errNotOwner
@@ -371,7 +351,11 @@ func (t *attempt) takeOverSome(ctx context.Context, keys []string) ([]string, er
 	defer t.waiting("a takeover from "+t.victim.Name, t.limit)()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	moved := sync.OnceFunc(func() { time.AfterFunc(2*t.ttl, cancel) })
+	stopExpiry := t.expireSessions(ctx)
+	moved := sync.OnceFunc(func() {
+		stopExpiry()
+		time.AfterFunc(2*t.ttl, cancel)
+	})
 	done, left := persistAll(ctx, func(ctx context.Context, r Replica, key string) (Ack, error) {
 		ack, err := t.write(ctx, r, key)
 		if err == nil && t.changedOwner(key, ack) { // a key that was only slow does not count
@@ -379,6 +363,9 @@ func (t *attempt) takeOverSome(ctx context.Context, keys []string) ([]string, er
 		}
 		return ack, err
 	}, keys, t.others, t.ttl, t.limit)
+	if dropped := stopExpiry(); dropped {
+		t.held.err = inapplicable("the keys moved only after the connections with the held writes were closed, as is right if a lock and its writes share a session")
+	}
 	err := t.noteTakeovers(done)
 	if len(left) > 0 && err != nil {
 		return nil, t.unserved(left[0], t.victim, t.limit)
@@ -468,14 +455,23 @@ func (t *attempt) healOnce(id uint64, undo nemesis.Heal) nemesis.Heal {
 	return heal
 }
 
-// finish heals the remaining faults and waits for the requests in flight.
-func (t *attempt) finish(ctx context.Context) (err error) {
+func (t *attempt) stopStreams() {
 	for _, s := range t.streams {
 		s.stop()
 	}
+}
+
+func (t *attempt) healAll(ctx context.Context) (err error) {
 	for _, heal := range slices.Backward(t.heals) {
 		err = errors.Join(err, heal(ctx))
 	}
+	return err
+}
+
+// finish heals the remaining faults and waits for the requests in flight.
+func (t *attempt) finish(ctx context.Context) error {
+	t.stopStreams()
+	err := t.healAll(ctx)
 	deadline := time.Now().Add(t.ttl / 2)
 	for _, s := range t.streams {
 		s.close(time.Until(deadline))

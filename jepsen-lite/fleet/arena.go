@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net"
 	"slices"
 	"strings"
 	"sync"
@@ -37,6 +38,8 @@ type Config struct {
 
 	Model     string        // one of [history.Models]; empty means a set
 	Delay     time.Duration // until the work of [history.ModelLater] is due
+	Once      bool          // that work must not run twice
+	RelayHost string        // the IP address on which relays listen; empty means 127.0.0.1
 	FreshKeys bool          // if Keys already hold values, use other keys instead of failing
 
 	// Logf reports what a long wait is for. It is called concurrently.
@@ -50,6 +53,7 @@ type Arena struct {
 	replicas []Replica
 	rec      *recorder
 	values   *counter
+	work     workLog
 
 	kinds      []string          // of faults that it can take
 	off        map[string]string // those that it can't, and why
@@ -78,8 +82,12 @@ func Open(ctx context.Context, c Config) (*Arena, error) {
 	if c.Logf == nil {
 		c.Logf = func(string, ...any) {}
 	}
+	host := net.ParseIP(cmp.Or(c.RelayHost, "127.0.0.1"))
+	if host == nil || host.IsUnspecified() {
+		return nil, invalid("RelayHost", c.RelayHost, "one IP address of this machine, which the replicas can dial")
+	}
 	a := &Arena{
-		cfg: c, relays: relay.New(), rec: newRecorder(), values: newCounter(), release: func() {}, off: make(map[string]string), running: make(map[string]bool),
+		cfg: c, relays: relay.NewAt(host), rec: newRecorder(), values: newCounter(), release: func() {}, off: make(map[string]string), running: make(map[string]bool),
 	}
 	if err := a.open(ctx); err != nil {
 		return nil, errors.Join(err, a.Close())
@@ -260,7 +268,7 @@ func shows(ctx context.Context, s *target, name string, want nemesis.State) erro
 			return err
 		}
 		if !nemesis.Sleep(ctx, retryWait) {
-			return fmt.Errorf("%s is %v, expected %v", name, got, want)
+			return fmt.Errorf("%s is %v, expected %v. If it runs in a container or under a daemon, signals do not reach it: use --kill, --pause and --resume, or implement Kill, Pause and Resume", name, got, want)
 		}
 	}
 }
@@ -277,6 +285,9 @@ func (a *Arena) Carry(ctx context.Context, p *plan.Plan, out *history.Writer, te
 	terms.Off = a.off
 	if a.cfg.Model != history.ModelSet {
 		terms.Version, terms.Model, terms.Delay = 4, a.cfg.Model, a.cfg.Delay
+	}
+	if a.cfg.Once {
+		terms.Version, terms.Once = 5, true
 	}
 	if a.epochs {
 		terms.Tells = append(terms.Tells, history.TellsEpochs)
@@ -339,6 +350,9 @@ func (a *Arena) phases(ctx context.Context, p *plan.Plan) error {
 	defer background(ctx, a.watchStalls)()
 	if a.cfg.Model == history.ModelLater {
 		quiet()
+		if err := a.findLostWork(ctx, p); err != nil {
+			return fmt.Errorf("look for lost work: %w", err)
+		}
 		if err := a.leaveUnattended(ctx, p); err != nil {
 			return fmt.Errorf("restart the replicas: %w", err)
 		}
@@ -369,7 +383,7 @@ func (a *Arena) leaveUnattended(ctx context.Context, p *plan.Plan) error {
 	a.quarantineEnds = time.Now().Add(state.FirstQuarantine)
 	a.recovered(ctx, time.Duration(p.Available))
 	a.asking.Wait()
-	if t := (&attempt{aimer: &aimer{target: newTarget(a)}, scenario: "unattended"}); t.may(plan.KillHolder) && ctx.Err() == nil {
+	if t := (&attempt{aimer: &aimer{target: newTarget(a)}, scenario: history.Unattended}); t.may(plan.KillHolder) && ctx.Err() == nil {
 		_, err := t.inject(ctx, plan.Fault{Kind: plan.KillHolder, Targets: names(a.replicas)})
 		if err = errors.Join(err, t.finish(ctx)); err != nil {
 			return err

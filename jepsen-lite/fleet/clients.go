@@ -1,12 +1,15 @@
 package fleet
 
 import (
+	"bytes"
 	"cmp"
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strconv"
 	"sync"
 	"time"
 
@@ -24,6 +27,8 @@ const (
 type counter struct {
 	mu   sync.Mutex
 	last map[string]uint64
+
+	inFlight sync.Map // the value of each write in flight, by its ID
 }
 
 func newCounter() *counter { return &counter{last: make(map[string]uint64)} }
@@ -40,6 +45,31 @@ func (c *counter) skip(key string, n uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.last[key] += n
+}
+
+// distinctive is the lowest value that is unlikely to be in a message by chance.
+const distinctive = 10_000
+
+// makeDistinctive skips to values that [counter.appearIn] recognizes.
+func (c *counter) makeDistinctive(keys []string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, key := range keys {
+		c.last[key] = max(c.last[key], distinctive)
+	}
+}
+
+// appearIn reports whether a message contains the value of a write in flight, as decimal text or
+// as a big-endian integer.
+func (c *counter) appearIn(message []byte) bool {
+	for _, entry := range c.inFlight.Range {
+		value := entry.(uint64)
+		text, number := strconv.AppendUint(nil, value, 10), binary.BigEndian.AppendUint32(nil, uint32(value))
+		if value >= distinctive && (bytes.Contains(message, text) || bytes.Contains(message, number)) {
+			return true
+		}
+	}
+	return false
 }
 
 // load lets clients write and read until ctx ends. What is under way then has
@@ -77,7 +107,14 @@ func (a *Arena) putValue(ctx context.Context, client string, r Replica, key stri
 	a.invoke(e)
 	ctx, cancel := context.WithTimeout(ctx, a.cfg.Timeout)
 	defer cancel()
+	if a.cfg.Model != history.ModelCounter { // whose writes need not carry their value
+		a.values.inFlight.Store(e.ID, value)
+		defer a.values.inFlight.Delete(e.ID)
+	}
 	ack, err := a.cfg.Adapter.Write(ctx, r, key, e.Value)
+	if err == nil && a.cfg.Model == history.ModelLater {
+		a.work.acknowledge(key, value, a.rec.now())
+	}
 	a.complete(e, ack, err)
 	return ack, err
 }
@@ -94,6 +131,9 @@ func (a *Arena) list(ctx context.Context, client string, r Replica, key string) 
 	}
 	if err == nil {
 		e.Values, e.Twice = history.SetOf(found.Values...), twice(found.Values)
+	}
+	if err == nil && a.cfg.Model == history.ModelLater {
+		a.work.read(key, e.Values)
 	}
 	a.complete(e, found.Ack, err)
 	return found, err
@@ -174,6 +214,9 @@ func (r *recorder) write(e history.Event) {
 		}
 		r.reigns[e.Key], r.newest = e.Epoch, cmp.Or(e.Owner, r.newest)
 	}
+	if e.Kind == history.OK && e.F == history.Put && r.reigns[e.Key] == 0 {
+		r.owners[e.Key] = e.Node
+	}
 	if r.out == nil {
 		r.early = append(r.early, e)
 		return
@@ -218,6 +261,7 @@ func (r *recorder) failure() error {
 
 // latest returns the highest epoch that was reported for a key, and its likely owner.
 // Unless responses name the owner, that is the first replica that responded with the epoch.
+// Without epochs, it is the last one that acknowledged a write.
 func (r *recorder) latest(key string) Ack {
 	r.mu.Lock()
 	defer r.mu.Unlock()

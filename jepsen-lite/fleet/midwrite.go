@@ -3,7 +3,6 @@ package fleet
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io/fs"
 	"maps"
 	"net"
@@ -22,6 +21,7 @@ const (
 	maxListed  = 500                   // entries of the shared directory
 	stepTime   = 2 * time.Millisecond  // for a pause to take effect, and between two pauses
 	settleTime = 50 * time.Millisecond // for a replica that is not paused to finish a write
+	slowResume = 5 * time.Millisecond  // a signal is faster, and a command such as docker unpause is slower
 	minPauses  = 100                   // about as many as an idle machine makes in half a second
 )
 
@@ -86,33 +86,52 @@ func (idle listing) writeFinder(ctx context.Context, dir string, period time.Dur
 	}
 }
 
-// pauseMidWrite pauses the victim between a gate check and the write that follows it, which
-// can be a tiny part of a request. It records whether it has succeeded. A store's relay
-// holds such a write. Otherwise the shared directory may show it, or ptrace stops it.
-func (t *attempt) pauseMidWrite(ctx context.Context, idle listing) (resume nemesis.Heal, err error) {
-	release := func(context.Context) error { return nil }
-	stores := slices.DeleteFunc(slices.Sorted(maps.Keys(t.cfg.Relays)), func(name string) bool {
-		return name == plan.ClusterRelay || !t.relays.Dialed(t.victim.Name, name)
+// directoryTimes returns when a file was last created or removed in each directory below dir.
+func directoryTimes(dir string) map[string]time.Time {
+	times, entries := make(map[string]time.Time), 0
+	_ = filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
+		if entries++; entries > maxListed {
+			return fs.SkipAll
+		}
+		if err == nil && entry.IsDir() {
+			if info, err := entry.Info(); err == nil {
+				times[path] = info.ModTime()
+			}
+		}
+		return nil // directories come and go
 	})
-	paused := false
-	if len(stores) > 0 && t.may(plan.Partition) {
-		release, err = t.inject(ctx, plan.Fault{Kind: plan.Partition, Targets: links([]string{t.victim.Name}, stores)})
-		t.heldWrite, t.heldAt = true, stores
-	} else if paused, err = t.pauseAtNewFile(ctx, idle); paused {
-		t.heldWrite = true
-	} else if err == nil {
-		release = t.holdWrites()
-	}
-	if err == nil && !paused {
-		err = t.cfg.Adapter.Pause(ctx, t.victim)
-	}
-	if err != nil {
-		return nil, fmt.Errorf("pause %s: %w", t.victim.Name, err)
-	}
-	return t.healOnce(t.record(plan.PauseHolder, []string{t.victim.Name}), func(ctx context.Context) error {
-		return errors.Join(release(ctx), t.cfg.Adapter.Resume(ctx, t.victim))
-	}), nil
+	return times
 }
+
+// holdInProcess stops the victim's threads that are about to write. If that does not apply, it
+// pauses the victim repeatedly, until the shared directory shows an unfinished file.
+func (t *attempt) holdInProcess(ctx context.Context, forwarders []Replica) (hold, error) {
+	idle, before := listFiles(t.victim.Shared), directoryTimes(t.victim.Shared)
+	writers := t.burst(ctx, forwarders)
+	start := time.Now()
+	h := t.holdThreads(len(idle) > 0)
+	traced := !errors.Is(h.err, errors.ErrUnsupported)
+	if traced && h.err != nil && writers.flowsSince(start) {
+		h.err = inapplicable(h.err.Error() + ", although it served writes")
+	}
+	if !errors.Is(h.err, errors.ErrUnsupported) {
+		return h, nil
+	}
+	paused, err := t.pauseAtNewFile(ctx, idle)
+	createsFiles := len(idle) > 0 && !maps.EqualFunc(before, directoryTimes(t.victim.Shared), time.Time.Equal)
+	switch {
+	case paused:
+		return hold{certain: true, paused: true}, nil
+	case errors.Is(err, errSlowPauses):
+		return hold{err: inapplicable(h.err.Error() + "; " + err.Error())}, nil
+	case createsFiles && !traced:
+		h.err = errors.New("no pause found an unfinished file in the shared directory")
+	}
+	return h, err
+}
+
+// errSlowPauses means that the adapter cannot make enough pauses to find an unfinished file.
+var errSlowPauses = errors.New("pauses take too long to find an unfinished file")
 
 // pauseAtNewFile pauses and resumes the victim for a quarter of the TTL, or for up to two
 // TTLs if a busy machine needs that long for minPauses. It leaves the victim paused as soon
@@ -123,6 +142,7 @@ func (t *attempt) pauseAtNewFile(ctx context.Context, idle listing) (paused bool
 	}
 	start := time.Now()
 	findWrites := idle.writeFinder(ctx, t.victim.Shared, t.ttl/4)
+	var fastest time.Duration // of the resumes
 	for pauses := 0; nemesis.Sleep(ctx, stepTime); pauses++ {
 		if took := time.Since(start); took > 2*t.ttl || took > t.ttl/4 && pauses >= minPauses {
 			break
@@ -135,17 +155,30 @@ func (t *attempt) pauseAtNewFile(ctx context.Context, idle listing) (paused bool
 			return true, nil
 		}
 		resumed := time.Now()
-		if err := t.cfg.Adapter.Resume(ctx, t.victim); err != nil || time.Since(resumed) >= t.ttl/4 {
-			return false, err // an adapter that is this slow cannot make enough pauses
+		if err := t.cfg.Adapter.Resume(ctx, t.victim); err != nil {
+			return false, err
 		}
+		took := time.Since(resumed)
+		if pauses == 0 || took < fastest {
+			fastest = took
+		}
+		if fastest >= t.ttl/4 {
+			break
+		}
+	}
+	if fastest > slowResume {
+		return false, errSlowPauses
 	}
 	return false, nil
 }
 
-// holdWrites stops the victim's threads that are about to write, if the harness has started
+// holdThreads stops the victim's threads that are about to write, if the harness has started
 // its processes.
-func (t *attempt) holdWrites() nemesis.Heal {
-	target := procs.Target{Dir: t.victim.Dir, Limit: t.ttl / 2}
+func (t *attempt) holdThreads(hasFiles bool) (h hold) {
+	target := procs.Target{Dir: t.victim.Dir, Limit: t.ttl / 2, IsWrite: t.values.appearIn}
+	if hasFiles {
+		target.Shared = t.victim.Shared
+	}
 	switch a := t.cfg.Adapter.(type) {
 	case interface{ pausedProcesses(Replica) procs.IDs }: // it embeds Processes
 		target.Processes = a.pausedProcesses(t.victim)
@@ -153,6 +186,9 @@ func (t *attempt) holdWrites() nemesis.Heal {
 		target.Processes = a.PausedProcesses(t.victim)
 	}
 	addrs := []string{t.victim.Relays[plan.ClusterRelay]}
+	if t.may(plan.Partition) { // then the relays hold what goes through them
+		addrs = slices.Collect(maps.Values(t.victim.Relays))
+	}
 	for _, p := range t.victim.Peers {
 		addrs = slices.Concat(addrs, p.Listen, p.Dial)
 	}
@@ -162,11 +198,10 @@ func (t *attempt) holdWrites() nemesis.Heal {
 	}
 	release, servers, err := procs.HoldWrites(target)
 	if err != nil {
-		t.notHeld = err
-		return func(context.Context) error { return nil }
+		return hold{err: err}
 	}
-	t.heldWrite, t.heldAt = true, servers
-	heal := func(context.Context) error { release(); return nil }
-	t.heals = append(t.heals, heal)
-	return heal
+	h = hold{certain: len(servers) == 0, at: servers}
+	h.release = func(context.Context) error { release(); return nil }
+	t.heals = append(t.heals, h.release)
+	return h
 }

@@ -70,7 +70,7 @@ func TestPauseAtNewFile(t *testing.T) {
 				a := &attempt{aimer: &aimer{target: newTarget(arena), ttl: ttl}, victim: Replica{Shared: dir}}
 				start := time.Now()
 				paused, err := a.pauseAtNewFile(t.Context(), listing{filepath.Join(dir, "k1"): false})
-				if took := time.Since(start); err != nil || paused != c.wantPaused || took > c.wantWithin {
+				if took := time.Since(start); (err == errSlowPauses) != (c.resumeTakes > 0) || paused != c.wantPaused || took > c.wantWithin {
 					t.Errorf("paused is %t after %v (error %v), want %t within %v", paused, took, err, c.wantPaused, c.wantWithin)
 				}
 				if paused && pauses != c.writeAt {

@@ -36,7 +36,7 @@ func (a *Arena) untested(format string, args ...any) {
 func (a *Arena) noteUntested(p *plan.Plan) {
 	switch {
 	case !a.epochs:
-		a.untested("single ownership: writes report no epoch. Send the header Tenure-Epoch, or use --epoch or Ack.Epoch")
+		a.untested("single ownership: writes report no epoch, a number that rises with each new owner (a fencing token). Name its header or field with --epoch, or set Ack.Epoch")
 	case a.lists && !a.readEpochs:
 		a.untested("single ownership for reads: they report no epoch. Report it as for writes")
 	}
@@ -47,7 +47,7 @@ func (a *Arena) noteUntested(p *plan.Plan) {
 	case a.cfg.Model == history.ModelRegister:
 		a.untested("a missing epoch check in the store: in a register, an old owner's late write looks like a slow request. Use the model set or counter")
 	case a.cfg.Model == history.ModelCounter:
-		a.untested("a write that is applied twice: in a counter, any write with an unknown outcome explains it. Use the model set")
+		a.untested("a write that is applied twice, after writes with unknown outcomes: in a counter, each of them explains one. Use the model set, or --refused or ErrRefused to have fewer")
 	case a.cfg.Model == history.ModelLater && a.cfg.Delay == 0:
 		a.untested("work that runs early: there is no delay. Use --delay or Config.Delay")
 	}
@@ -61,15 +61,16 @@ func (a *Arena) noteUntested(p *plan.Plan) {
 		}
 		missing[why] = append(missing[why], kind)
 	}
-	for _, s := range [][2]string{{plan.LateWrite, plan.PauseHolder}, {plan.Overlap, plan.PauseHolder}, {plan.Crash, plan.KillHolder}, {plan.LateRenewal, plan.Partition}} {
+	for _, s := range [][2]string{{plan.LateWrite, plan.PauseHolder}, {plan.Overlap, plan.PauseHolder}, {plan.Crash, plan.KillHolder}, {plan.LateRenewal, plan.Partition}, {plan.LostResponse, plan.Reset}, {plan.LostSession, plan.HalfOpen}} {
 		switch scenario, kind := s[0], s[1]; {
 		case slices.Contains(p.Aimed, scenario):
+		case len(a.cfg.Relays) == 0 && (scenario == plan.LostResponse || scenario == plan.LostSession): // a note below covers them
 		case len(a.replicas) < 2:
 			a.untested("scenario %s: it needs at least two replicas", scenario)
 		case !slices.Contains(a.kinds, kind):
 			a.untested("scenario %s: it needs the fault %s", scenario, kind)
 		default:
-			a.untested("scenario %s: not in the plan. Raise --duration or Config.Duration to %v", scenario, (8*p.TTL + plan.Duration(6*time.Second)))
+			a.untested("scenario %s: not in the plan. Raise --duration or Config.Duration to %v", scenario, (11*p.TTL + plan.Duration(8*time.Second)))
 		}
 	}
 	delete(missing, "")

@@ -35,35 +35,71 @@ func (a *Arena) except(r Replica) []Replica {
 
 // A stream repeats requests in the background.
 type stream struct {
-	stop      context.CancelFunc // sends no more requests, and leaves those in flight open
-	cancel    context.CancelFunc // also cancels those in flight
+	add       func(key string, r Replica) // starts a client
+	stop      context.CancelFunc          // sends no more requests, and leaves those in flight open
+	cancel    context.CancelFunc          // also cancels those in flight
 	finished  sync.WaitGroup
 	clients   int64
 	successes atomic.Int64
+
+	mu        sync.Mutex
+	responded map[string]time.Time // by key: when the latest request that has returned was sent
+	succeeded time.Time            // when the latest successful request was sent
 }
 
 // repeat starts a client for every key and every entry of through. Each client waits
 // for gap between its requests.
 func repeat(ctx context.Context, do request, keys []string, through []Replica, gap time.Duration) *stream {
-	s := &stream{clients: int64(len(keys) * len(through))}
+	s := &stream{responded: make(map[string]time.Time)}
 	ctx, s.cancel = context.WithCancel(ctx)
 	sending, stop := context.WithCancel(ctx)
 	s.stop = stop
+	s.add = func(key string, r Replica) {
+		s.clients++
+		s.note(key, time.Time{}, false)
+		s.finished.Go(func() {
+			for wait := time.Duration(0); nemesis.Sleep(sending, wait); {
+				sent := time.Now()
+				_, err := do(ctx, r, key)
+				s.note(key, sent, err == nil)
+				wait = gap
+				if err != nil {
+					wait = max(gap, retryWait)
+				}
+			}
+		})
+	}
 	for _, key := range keys {
 		for _, r := range through {
-			s.finished.Go(func() {
-				for wait := time.Duration(0); nemesis.Sleep(sending, wait); {
-					wait = gap
-					if _, err := do(ctx, r, key); err != nil {
-						wait = max(gap, retryWait)
-					} else {
-						s.successes.Add(1)
-					}
-				}
-			})
+			s.add(key, r)
 		}
 	}
 	return s
+}
+
+func (s *stream) note(key string, sent time.Time, succeeded bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !sent.Before(s.responded[key]) {
+		s.responded[key] = sent
+	}
+	if succeeded {
+		s.successes.Add(1)
+		s.succeeded = sent
+	}
+}
+
+// flowsSince reports whether every key has had a response to a request that was sent after a
+// time, and one of these requests has succeeded.
+func (s *stream) flowsSince(since time.Time) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, sent := range s.responded {
+		if !sent.After(since) {
+			return false
+		}
+	}
+	return s.succeeded.After(since)
 }
 
 // awaitSteady waits up to limit for as many further successes as there are clients.

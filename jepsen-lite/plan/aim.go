@@ -21,10 +21,14 @@ const (
 	LateRenewal = "late-renewal"
 	// Crash kills an owner with direct and forwarded writes in flight.
 	Crash = "crash"
+	// LostResponse loses the responses to writes that an owner's store has applied.
+	LostResponse = "lost-response"
+	// LostSession closes an owner's connections at its servers only, and keeps reading from it.
+	LostSession = "lost-session"
 )
 
 // ClusterRelay is the name in [Plan.Relays] of a standalone lease cluster. Aimed
-// scenarios treat every other relay as a store.
+// scenarios expect it to hold the leases. Any other relay may hold leases, data or both.
 const ClusterRelay = "cluster"
 
 // aimedVersion is the format of plans that have aimed scenarios or relays.
@@ -41,6 +45,7 @@ type scenario struct {
 	// optional is set if a correct service may have no takeover, because its
 	// renewals need not pass through a relay.
 	optional bool
+	relayed  bool // it needs a server behind a relay
 }
 
 // scenarios are in the order in which plans use them.
@@ -49,6 +54,8 @@ var scenarios = []scenario{
 	{name: Overlap, kind: PauseHolder, ttls: 1},
 	{name: Crash, kind: KillHolder, ttls: 1},
 	{name: LateRenewal, kind: Partition, ttls: 2, optional: true},
+	{name: LostResponse, kind: Reset, ttls: 2, optional: true, relayed: true},
+	{name: LostSession, kind: HalfOpen, optional: true, relayed: true},
 }
 
 func scenarioOf(name string) (scenario, bool) {
@@ -63,7 +70,9 @@ func scenarioOf(name string) (scenario, bool) {
 // in a run longer than a minute. The rest, and at least a quarter, is for random faults.
 func (d *drawing) aim() {
 	p := d.plan
-	possible := slices.DeleteFunc(slices.Clone(scenarios), func(s scenario) bool { return !slices.Contains(d.service.Can, s.kind) })
+	possible := slices.DeleteFunc(slices.Clone(scenarios), func(s scenario) bool {
+		return !slices.Contains(d.service.Can, s.kind) || s.relayed && len(p.Relays) == 0
+	})
 	if p.Replicas < 2 || len(possible) == 0 {
 		return
 	}
@@ -130,7 +139,7 @@ func (p *Plan) validateAimed() error {
 	}
 	for i, name := range p.Aimed {
 		if _, known := scenarioOf(name); !known {
-			return invalid(fmt.Sprintf("aimed[%d]", i), name, "%s, %s, %s or %s", LateWrite, Overlap, Crash, LateRenewal)
+			return invalid(fmt.Sprintf("aimed[%d]", i), name, "%s, %s, %s, %s, %s or %s", LateWrite, Overlap, Crash, LateRenewal, LostResponse, LostSession)
 		}
 	}
 	for _, name := range p.Relays {

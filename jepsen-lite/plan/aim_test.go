@@ -48,6 +48,7 @@ func TestEveryAimedPlanStartsWithALateWrite(t *testing.T) {
 func TestScenariosUseOnlyAllowedFaults(t *testing.T) {
 	for kind, want := range map[string][]string{
 		plan.KillHolder: {plan.Crash}, plan.PauseHolder: {plan.LateWrite, plan.Overlap}, plan.Partition: {plan.LateRenewal}, plan.Slow: nil,
+		plan.Reset: {plan.LostResponse}, plan.HalfOpen: {plan.LostSession},
 	} {
 		p := aimed(1, time.Second, time.Minute, kind)
 		if got := slices.Compact(slices.Sorted(slices.Values(p.Aimed))); !slices.Equal(got, want) || !slices.Equal(p.Needs(), []string{kind}) {

@@ -1,0 +1,205 @@
+package fleet
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"example.com/tenure/jepsen-lite/history"
+	"example.com/tenure/jepsen-lite/nemesis"
+	"example.com/tenure/jepsen-lite/plan"
+)
+
+// A way is a means to hold an owner's write between its lease check and the store.
+type way int
+
+// The ways, in the order in which they are tried.
+const (
+	inRelay   way = iota // a relay to a store holds the message
+	inProcess            // ptrace stops the writing thread, or a pause finds an unfinished file
+	inCluster            // the relay named "cluster" holds the message, if it turns out to lead to a store
+)
+
+// extraLateWrites limits the scenarios that a run adds because a way has failed.
+const extraLateWrites = 5
+
+// A hold is the result of one way.
+type hold struct {
+	way way
+	// err says why nothing is held. It matches [errors.ErrUnsupported] if the way does not
+	// apply, because the machine does not permit it or the service makes no such writes.
+	err     error
+	certain bool     // what is held is known to be a write
+	at      []string // the servers that it goes to
+	conns   []string // the relayed connections that hold it
+	paused  bool     // the way has paused the victim
+	release nemesis.Heal
+}
+
+// An inapplicable error is the reason why a way does not apply.
+type inapplicable string
+
+func (e inapplicable) Error() string      { return string(e) }
+func (inapplicable) Is(target error) bool { return target == errors.ErrUnsupported }
+
+// A holdRecord has the holds of the late-write scenarios in which a takeover followed.
+type holdRecord struct {
+	succeeded map[way]bool
+	failed    map[way]error // of the ways that apply and have never succeeded
+	certain   bool
+	at        []string
+	unsuited  error // why no way applied
+	first     way   // the way to try first
+}
+
+func (r *holdRecord) add(h hold) {
+	if r.failed == nil {
+		r.succeeded, r.failed = make(map[way]bool), make(map[way]error)
+	}
+	switch {
+	case errors.Is(h.err, errors.ErrUnsupported):
+		r.unsuited = h.err
+	case h.err != nil:
+		if !r.succeeded[h.way] {
+			r.failed[h.way] = h.err
+		}
+		r.first = h.way % inCluster
+	case h.certain:
+		r.succeeded[h.way] = true
+		r.certain = true
+		r.first = h.way % inCluster
+	default:
+		// The server may have held only the lock, so the next scenario prefers the other way.
+		r.succeeded[h.way] = true
+		delete(r.failed, h.way)
+		r.at = append(r.at, h.at...)
+		r.first = (h.way + 1) % inCluster
+	}
+}
+
+// failure returns why the run has not yet tested a late write although it could, or nil.
+func (r *holdRecord) failure() error {
+	if r.certain {
+		return nil
+	}
+	return errors.Join(slices.Collect(maps.Values(r.failed))...)
+}
+
+// noteHolds records what the late-write scenarios could not test.
+func (m *aimer) noteHolds() {
+	switch r := &m.holds; {
+	case r.failure() != nil:
+		m.Record(history.Event{Kind: history.Note, F: history.NotAchieved, Msg: fmt.Sprintf(
+			"%s: no write was held until after a takeover, so a missing epoch check would go unnoticed: %v. Use a less busy machine, or put the store behind --relay or Config.Relays",
+			plan.LateWrite, r.failure())})
+	case r.certain:
+	case len(r.at) > 0:
+		servers := slices.Compact(slices.Sorted(slices.Values(r.at)))
+		m.untested("a missing epoch check in other stores: messages were held only on their way to %s. If that is not your store, put it behind --relay or Config.Relays", strings.Join(servers, " and "))
+	case r.unsuited != nil:
+		m.untested("a missing epoch check in the store, except by chance: no write could be held (%v)", r.unsuited)
+	}
+}
+
+// pauseMidWrite pauses the victim between a lease check and the write that follows it, which
+// can be a tiny part of a request. It uses the first way that applies, and stores the result
+// in t.held. The forwarders keep further writes in flight.
+func (t *attempt) pauseMidWrite(ctx context.Context, forwarders []Replica) (resume nemesis.Heal, err error) {
+	t.values.makeDistinctive(t.keys)
+	var reasons []string
+	for _, w := range []way{t.holds.first, (t.holds.first + 1) % inCluster, inCluster} {
+		if w == inProcess {
+			t.held, err = t.holdInProcess(ctx, forwarders)
+		} else {
+			t.held, err = t.holdInRelay(ctx, w, forwarders)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("pause %s: %w", t.victim.Name, err)
+		}
+		t.held.way = w
+		if !errors.Is(t.held.err, errors.ErrUnsupported) {
+			break
+		}
+		if w != inCluster {
+			reasons = append(reasons, t.held.err.Error())
+		}
+		t.held.err = inapplicable(strings.Join(reasons, "; "))
+	}
+	if !t.held.paused {
+		if err := t.cfg.Adapter.Pause(ctx, t.victim); err != nil {
+			return nil, fmt.Errorf("pause %s: %w", t.victim.Name, err)
+		}
+	}
+	return t.healOnce(t.record(plan.PauseHolder, []string{t.victim.Name}), func(ctx context.Context) (err error) {
+		if t.held.release != nil {
+			err = t.held.release(ctx)
+		}
+		return errors.Join(err, t.cfg.Adapter.Resume(ctx, t.victim))
+	}), nil
+}
+
+// holdInRelay holds the victim's messages to its servers, from one with a write's value if possible.
+func (t *attempt) holdInRelay(ctx context.Context, w way, forwarders []Replica) (h hold, err error) {
+	h.at = slices.DeleteFunc(t.servers(), func(name string) bool { return (name == plan.ClusterRelay) != (w == inCluster) })
+	if len(h.at) == 0 {
+		return hold{err: inapplicable("no store is behind --relay or Config.Relays")}, nil
+	} else if !t.may(plan.Partition) {
+		return hold{err: inapplicable("the fault partition is not selected")}, nil
+	}
+	t.stopStreams() // of an earlier way
+	writers, undelay, err := t.stagger(ctx, h.at)
+	if err != nil {
+		return h, err
+	}
+	requests := links([]string{t.victim.Name}, h.at)
+	tr := t.setTrap(requests, requests)
+	tr.closeWithin(ctx, t.recognitionTime())
+	h.release = t.healOnce(t.record(plan.Partition, requests), func(ctx context.Context) error {
+		tr.release()
+		err := undelay(ctx)
+		nemesis.Sleep(ctx, settleTime) // the write lands before its sender can cancel it
+		return err
+	})
+	for closed := time.Now(); !h.certain && time.Since(closed) < t.ttl/4 && nemesis.Sleep(ctx, stepDelay); {
+		if h.conns, h.certain = tr.caught(); !h.certain && writers.flowsSince(closed) {
+			return hold{err: inapplicable("writes do not wait for " + strings.Join(h.at, " or "))}, h.release(ctx)
+		}
+	}
+	if len(h.conns) == 0 {
+		h.err = fmt.Errorf("the owner sent nothing to %s", strings.Join(h.at, " or "))
+	}
+	t.stream(ctx, t.write, t.keys, append([]Replica{t.victim}, forwarders...), 0)
+	nemesis.Sleep(ctx, underWay)
+	h.conns, h.certain = tr.caught()
+	return h, nil
+}
+
+// expireSessions lets a paused victim lose a lock that lasts as long as its connection, such as
+// an advisory lock. A server would close a silent client's connections eventually. After
+// 1.5 TTLs without a takeover, those that hold no write are closed, and after 3 TTLs the others.
+// The caller stops it at the first takeover, and learns whether the held writes were dropped.
+func (t *attempt) expireSessions(ctx context.Context) (stop func() (dropped bool)) {
+	var dropped bool
+	wait := background(ctx, func(ctx context.Context) {
+		for i, spare := range [][]string{t.held.conns, nil} {
+			servers := t.servers()
+			if len(servers) == 0 || !t.may(plan.Reset) || !nemesis.Sleep(ctx, t.ttl*3/2) {
+				return
+			}
+			id := t.record(plan.Reset, links([]string{t.victim.Name}, servers))
+			for _, server := range servers {
+				t.relays.Disconnect(t.victim.Name, server, spare)
+			}
+			t.Record(history.Event{Kind: history.Heal, ID: id})
+			dropped = i > 0 && len(t.held.conns) > 0
+		}
+	})
+	return func() bool {
+		wait()
+		return dropped
+	}
+}

@@ -1,0 +1,188 @@
+package fleet
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"example.com/tenure/jepsen-lite/nemesis"
+	"example.com/tenure/jepsen-lite/plan"
+)
+
+// This file has the scenarios that disturb an owner's connections, and leave it running.
+
+// The bounds of the rounds in which lostResponse resets connections.
+const minLostRounds, maxLostRounds = 2, 6
+
+// servers returns the names of the relays that the victim has dialed. Any of them may hold
+// the lock, the data, or both.
+func (t *attempt) servers() []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(t.cfg.Relays)), func(name string) bool { return !t.relays.Dialed(t.victim.Name, name) })
+}
+
+// lockServers returns the sets of servers that lateRenewal cuts off in turn. An owner that
+// cannot reach its store may be unable to show that it outlives its lease, so each server
+// that could be only a store is spared once.
+func (t *attempt) lockServers() [][]string {
+	servers := t.servers()
+	hasPeers := slices.ContainsFunc(t.others, func(r Replica) bool { return t.relays.Dialed(t.victim.Name, r.Name) })
+	switch {
+	case slices.Contains(servers, plan.ClusterRelay):
+		return [][]string{{plan.ClusterRelay}}
+	case len(servers) == 1 && hasPeers:
+		return [][]string{nil, servers}
+	case len(servers) <= 1:
+		return [][]string{servers}
+	}
+	var sets [][]string
+	for i := range servers {
+		sets = append(sets, slices.Delete(slices.Clone(servers), i, i+1))
+	}
+	return sets
+}
+
+// lateRenewal finds an owner that serves after its lease has expired. It succeeds if any
+// set of servers leads to a takeover.
+func (t *attempt) lateRenewal(ctx context.Context) (result error) {
+	for i, servers := range t.lockServers() {
+		if i > 0 {
+			if err := t.aimAgain(ctx); err != nil {
+				return err
+			}
+		}
+		err := t.isolate(ctx, slices.Concat(names(t.others), servers))
+		if err != nil && !errors.Is(err, errNotOwner) && !errors.As(err, new(*unservedError)) {
+			return err
+		}
+		if i == 0 || err == nil {
+			result = err
+		}
+	}
+	return result
+}
+
+// isolate delays the responses from some hosts to the victim, and then blocks its requests. A
+// delay of 32% of the TTL exceeds the usual margin, but not the usual timeout of a renewal.
+func (t *attempt) isolate(ctx context.Context, from []string) error {
+	self := []string{t.victim.Name}
+	if t.may(plan.Slow) {
+		if _, err := t.inject(ctx, plan.Fault{Kind: plan.Slow, Targets: links(from, self), Delay: plan.Duration(t.ttl * 32 / 100)}); err != nil {
+			return err
+		}
+		nemesis.Sleep(ctx, t.ttl/2)
+	}
+	t.noteEpochs()
+	if _, err := t.inject(ctx, plan.Fault{Kind: plan.Partition, Targets: links(self, from)}); err != nil {
+		return err
+	}
+	t.stream(ctx, t.read, t.keys, []Replica{t.victim}, t.ttl/50)
+	// There is no takeover if renewals bypass the relays, so the wait is short.
+	owned := t.stalled(ctx)
+	if err := t.takeOver(ctx, owned, min(t.limit, 2*t.ttl+time.Second)); err != nil {
+		return err
+	}
+	nemesis.Sleep(ctx, t.ttl/10)
+	return nil
+}
+
+// lostResponse finds a write that is repeated after the store has applied it. The owner first
+// sees its connections break instead of the response, and finally waits for it in vain.
+func (t *attempt) lostResponse(ctx context.Context) error {
+	start := time.Now()
+	for round, lost := 0, 0; round < maxLostRounds && (lost < minLostRounds || time.Since(start) < t.ttl); round++ {
+		// The step with the value need not be the one that commits, so every other round ignores values.
+		writers, err := t.holdResponses(ctx, lost%2 == 0)
+		if err != nil {
+			return err
+		}
+		held := time.Now()
+		nemesis.Sleep(ctx, burstTime) // for the store to apply the writes
+		writers.stop()
+		onlyForwards := !t.epochs && writers.flowsSince(held)
+		if err := t.reset(ctx, t.servers()); err != nil {
+			return err
+		}
+		if onlyForwards {
+			t.victim = t.replicas[round%len(t.replicas)]
+		} else {
+			lost++
+		}
+		if err := t.aimAgain(ctx); err != nil {
+			return err
+		}
+	}
+	if !t.may(plan.Partition) {
+		return nil
+	}
+	writers, err := t.holdResponses(ctx, true)
+	if err != nil {
+		return err
+	}
+	writers.stop()
+	id := t.record(plan.Partition, links(t.servers(), []string{t.victim.Name}))
+	t.healOnce(id, func(context.Context) error { return nil }) // the trap has its own heal
+	t.contest(ctx)
+	nemesis.Sleep(ctx, t.ttl*5/4)
+	// The late responses may make the victim believe that its lease has just been renewed.
+	err = t.healAll(ctx)
+	nemesis.Sleep(ctx, landingTime)
+	return err
+}
+
+// holdResponses lets the victim's writes reach its servers, and holds the responses.
+func (t *attempt) holdResponses(ctx context.Context, atValue bool) (*stream, error) {
+	self, servers := []string{t.victim.Name}, t.servers()
+	writers, _, err := t.stagger(ctx, servers)
+	if err != nil {
+		return nil, err
+	}
+	if atValue {
+		t.setTrap(links(servers, self), links(self, servers)).closeWithin(ctx, t.recognitionTime())
+	} else {
+		nemesis.Sleep(ctx, time.Duration(t.rng.Int64N(int64(4*stepDelay))))
+		t.setTrap(links(servers, self), nil).close()
+	}
+	return writers, nil
+}
+
+// lostSession finds an owner that trusts a lock which ends with its connection. The servers
+// see the connections close, and the owner does not.
+func (t *attempt) lostSession(ctx context.Context) error {
+	t.contest(ctx) // already, because the owner may notice soon
+	_, err := t.inject(ctx, plan.Fault{Kind: plan.HalfOpen, Targets: links([]string{t.victim.Name}, t.servers())})
+	nemesis.Sleep(ctx, t.ttl/2)
+	if err == nil && !t.epochs {
+		return errNotOwner // nothing shows whether it was, so each replica has its turn
+	}
+	return err
+}
+
+// contest keeps reading from the victim, and writing through the other replicas.
+func (t *attempt) contest(ctx context.Context) {
+	t.stream(ctx, t.read, t.keys, []Replica{t.victim}, t.ttl/50)
+	t.stream(ctx, t.write, t.keys, t.others, t.ttl/40)
+}
+
+// reset breaks the victim's connections to some hosts.
+func (t *attempt) reset(ctx context.Context, hosts []string) error {
+	heal, err := t.inject(ctx, plan.Fault{Kind: plan.Reset, Targets: links([]string{t.victim.Name}, hosts)})
+	if err != nil {
+		return err
+	}
+	return heal(ctx)
+}
+
+// aimAgain ends the attempt's faults, checks the keys, and makes their likely owner the victim.
+func (t *attempt) aimAgain(ctx context.Context) error {
+	if err := t.finish(ctx); err != nil {
+		return err
+	}
+	if err := t.verify(ctx, t.keys, t.victim); err != nil {
+		return err
+	}
+	t.victim = t.replicas[t.likelyOwner(t.replicas, t.keys)]
+	t.others = t.except(t.victim)
+	return nil
+}
