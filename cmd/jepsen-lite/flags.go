@@ -1,11 +1,14 @@
 package main
 
 import (
+	"errors"
 	"flag"
 	"fmt"
 	"io"
 	"slices"
+	"strconv"
 	"strings"
+	"time"
 
 	"example.com/tenure/internal/input"
 	"example.com/tenure/jepsen-lite/plan"
@@ -37,6 +40,22 @@ func arenaFlag(flags *flag.FlagSet) *string {
 		return err
 	})
 	return &arena
+}
+
+// durationVar defines a flag that is stored in d, and returns d. Unlike package flag, it says
+// what is wrong with a value.
+func durationVar(flags *flag.FlagSet, d *time.Duration, name string, value time.Duration) *time.Duration {
+	*d = value
+	flags.Func(name, "", func(text string) (err error) {
+		if *d, err = time.ParseDuration(text); err == nil {
+			return nil
+		}
+		if _, err := strconv.ParseFloat(text, 64); err == nil {
+			return fmt.Errorf("the unit is missing: write %[1]ss for seconds or %[1]sms for milliseconds", text)
+		}
+		return errors.New("must be a duration such as 500ms, 30s or 2m")
+	})
+	return d
 }
 
 // listFlag defines a flag that collects distinct choices from all its occurrences.

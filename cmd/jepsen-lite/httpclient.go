@@ -18,6 +18,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"example.com/tenure/internal/input"
 	jepsenlite "example.com/tenure/jepsen-lite"
 )
 
@@ -47,6 +48,7 @@ type httpClient struct {
 	setup, write, read endpoint
 	headers            []string // "Name: value"
 	ttl, delay         time.Duration
+	refused            []int // the statuses that mean that a request had no effect
 
 	// Where responses have these: a path in the JSON body such as .data.id, or for
 	// epoch and owner a header's name.
@@ -60,6 +62,22 @@ type httpClient struct {
 	evidence evidence
 	client   http.Client
 	fail     func(error) // ends the run
+}
+
+// addRefused parses a value of --refused.
+func (c *httpClient) addRefused(list string) error {
+	items := input.Split(list)
+	if len(items) == 0 {
+		items = []string{list} // which is no status
+	}
+	for _, item := range items {
+		status, err := strconv.Atoi(item)
+		if err != nil || status < 300 || status > 599 {
+			return errors.New("must be HTTP statuses from 300 to 599, such as 409,421")
+		}
+		c.refused = append(c.refused, status)
+	}
+	return nil
 }
 
 // Setup takes 409 to mean that the key exists.
@@ -87,7 +105,8 @@ func (c *httpClient) Read(ctx context.Context, r jepsenlite.Replica, key string)
 	return found, err
 }
 
-// call returns an error for any status but 2xx. The outcome of a write is then unknown.
+// call returns an error for any status but 2xx. The outcome of a write is then unknown,
+// unless --refused names the status.
 // A successful response that contradicts the flags ends the run.
 func (c *httpClient) call(ctx context.Context, e endpoint, r jepsenlite.Replica, key string, value uint64) (found jepsenlite.Values, status int, err error) {
 	var connected atomic.Bool
@@ -116,7 +135,9 @@ func (c *httpClient) call(ctx context.Context, e endpoint, r jepsenlite.Replica,
 	case e != c.setup:
 		found, mismatch = c.interpret(e, res.Header, body)
 	}
-	if isRejection(status, owned) && !c.patient {
+	if slices.Contains(c.refused, status) {
+		err = fmt.Errorf("%w: %w", jepsenlite.ErrRefused, err)
+	} else if isRejection(status, owned) && !c.patient {
 		err = rejection{err}
 	}
 	c.evidence.note(e.flag, key, func() string { return c.describe(req, sent, res, body, err) }, found.Ack, err == nil)

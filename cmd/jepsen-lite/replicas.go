@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -31,6 +32,9 @@ type replicas struct {
 	signal  string
 	ttl     time.Duration
 	fail    func(error) // ends the run
+
+	// The templates of shell commands that replace signals, for replicas in containers.
+	killCommand, pauseCommand, resumeCommand string
 
 	running sync.Map // *replica by name
 }
@@ -67,8 +71,12 @@ func (s *replicas) Start(_ context.Context, r jepsenlite.Replica) error {
 		select {
 		case <-p.killed:
 		default:
-			if !p.frozen.Load() {
-				s.fail(fmt.Errorf("%s exited unexpectedly (%v): see %s", r.Name, exitStatus(err), r.Log))
+			switch {
+			case p.frozen.Load(), err == nil && s.killCommand != "": // the replica runs in the background
+			case err == nil:
+				s.fail(fmt.Errorf("%s exited unexpectedly (exit status 0): see %s. If the command starts it in the background, pass --kill", r.Name, r.Log))
+			default:
+				s.fail(fmt.Errorf("%s exited unexpectedly (%v): see %s", r.Name, err, r.Log))
 			}
 		}
 	}()
@@ -92,6 +100,9 @@ func (s *replicas) of(r jepsenlite.Replica) *replica {
 func (s *replicas) Kill(ctx context.Context, r jepsenlite.Replica) error {
 	p := s.of(r)
 	close(p.killed)
+	if s.killCommand != "" {
+		return s.killByCommand(ctx, r, p)
+	}
 	hit, spared := s.split(p)
 	signalAll(hit, sigKill)
 	for end := time.Now().Add(min(s.ttl, 5*time.Second)); slices.ContainsFunc(spared, alive) && time.Now().Before(end); {
@@ -107,7 +118,12 @@ func (s *replicas) Kill(ctx context.Context, r jepsenlite.Replica) error {
 	return p.Kill()
 }
 
-func (s *replicas) Pause(_ context.Context, r jepsenlite.Replica) (err error) {
+func (s *replicas) Pause(ctx context.Context, r jepsenlite.Replica) (err error) {
+	if s.pauseCommand != "" {
+		return s.execute(ctx, "--pause", s.pauseCommand, r)
+	} else if s.killCommand != "" {
+		return fmt.Errorf("%w with --kill, but without --pause and --resume", errors.ErrUnsupported)
+	}
 	p := s.of(r)
 	if s.signal == signalBoth {
 		err = p.Stop() // the process group stops at one instant
@@ -119,6 +135,9 @@ func (s *replicas) Pause(_ context.Context, r jepsenlite.Replica) (err error) {
 }
 
 func (s *replicas) Resume(ctx context.Context, r jepsenlite.Replica) error {
+	if s.resumeCommand != "" {
+		return s.execute(ctx, "--resume", s.resumeCommand, r)
+	}
 	p := s.of(r)
 	if signalAll(p.paused, sigCont); p.frozen.Load() {
 		// A parent that has killed its paused children is restarted, unless it has replaced them.
@@ -133,6 +152,9 @@ func (s *replicas) Resume(ctx context.Context, r jepsenlite.Replica) error {
 
 // PausedProcesses returns the processes that Pause stops, so that a scenario can hold their writes.
 func (s *replicas) PausedProcesses(r jepsenlite.Replica) procs.IDs {
+	if s.pauseCommand != "" {
+		return nil
+	}
 	hit, _ := s.split(s.of(r))
 	return hit
 }

@@ -127,7 +127,13 @@ func parseService(args []string) (*service, error) {
 	write, read, setup := flags.String("write", "", ""), flags.String("read", "", ""), flags.String("setup", "", "")
 	body, setupBody := flags.String("body", "{value}", ""), flags.String("setup-body", "", "")
 	flags.StringVar(&c.Model, "model", jepsenlite.ModelSet, "")
-	flags.DurationVar(&c.Delay, "delay", 0, "")
+	durationVar(flags, &c.Delay, "delay", 0)
+	flags.BoolVar(&c.Once, "once", false, "")
+	flags.Func("refused", "", s.addRefused)
+	flags.StringVar(&s.killCommand, "kill", "", "")
+	flags.StringVar(&s.pauseCommand, "pause", "", "")
+	flags.StringVar(&s.resumeCommand, "resume", "", "")
+	flags.StringVar(&c.RelayHost, "relay-host", "", "")
 	flags.Func("header", "", func(text string) error {
 		if name, _, ok := strings.Cut(text, ":"); !ok || name == "" || strings.ContainsAny(name, " \t") {
 			return errors.New("must be 'Name: value'")
@@ -147,12 +153,12 @@ func parseService(args []string) (*service, error) {
 		return nil
 	})
 	flags.StringVar(&s.signal, "signal", signalBoth, "")
-	flags.DurationVar(&c.TTL, "ttl", 2*time.Second, "")
+	durationVar(flags, &c.TTL, "ttl", 2*time.Second)
 	flags.IntVar(&c.Replicas, "replicas", 0, "")
 	flags.IntVar(&c.Rate, "rate", 0, "")
-	flags.DurationVar(&c.Duration, "duration", 0, "")
-	flags.DurationVar(&c.Available, "available", 0, "")
-	flags.DurationVar(&c.Start, "start-timeout", 0, "")
+	durationVar(flags, &c.Duration, "duration", 0)
+	durationVar(flags, &c.Available, "available", 0)
+	durationVar(flags, &c.Start, "start-timeout", 0)
 	var keys input.List
 	flags.Var(&keys, "keys", "")
 	faults := listFlag(flags, "faults", append(jepsenlite.FleetFaults(), plan.Kill, plan.Pause))
@@ -187,13 +193,16 @@ func parseService(args []string) (*service, error) {
 		c.Delay = 2 * c.TTL // so that work is still pending after a takeover
 	}
 	s.delay, s.write.body, s.setup.body = c.Delay, *body, *setupBody
-	if s.warnings, err = s.loadSecrets(append([]string{*write, *read, *setup, *body, *setupBody}, s.command...)); err != nil {
+	if s.warnings, err = s.loadSecrets(append([]string{*write, *read, *setup, *body, *setupBody}, s.commands()...)); err != nil {
 		return nil, err
 	}
 	if err := s.setTemplates(*write, *read, *setup); err != nil {
 		return nil, err
 	}
 	if s.signal, err = input.Choice("--signal", s.signal, signalBoth, signalParent, signalChild); err != nil {
+		return nil, err
+	}
+	if err := s.checkCommands(); err != nil {
 		return nil, err
 	}
 	if s.signal != signalBoth && !canSplit() {
@@ -229,14 +238,14 @@ func (s *service) setTemplates(write, read, setup string) (err error) {
 	case !slices.Contains(used, "key") && len(s.config.Keys) != 1:
 		return errors.New("--write or --body must contain {key}, unless --keys has one key")
 	}
-	all := append(slices.Clone(sent), s.command...)
+	all := append(slices.Clone(sent), s.commands()...)
 	s.config.Ports = portsIn(all...)
 	if slices.Contains(placeholders(all...), "cluster") && s.config.Relays[plan.ClusterRelay] == "" {
 		s.startsCluster, s.config.Relays[plan.ClusterRelay] = true, ""
 	}
 	v := variablesOf(jepsenlite.Replica{Listen: make([]string, s.config.Ports), Relays: s.config.Relays}, 0)
 	v["tenant"] = "" // the wildcard in a --route of 'tenure host', which reaches the command unchanged
-	if err := v.check(s.command...); err != nil {
+	if err := v.check(s.commands()...); err != nil {
 		return err
 	}
 	delete(v, "tenant")
@@ -260,6 +269,12 @@ type recorded struct {
 func (r recorded) Set(text string) error {
 	*r.list = append(*r.list, "--"+r.name+"="+text)
 	return r.Value.Set(text)
+}
+
+// IsBoolFlag tells package flag whether the flag needs no value.
+func (r recorded) IsBoolFlag() bool {
+	b, ok := r.Value.(interface{ IsBoolFlag() bool })
+	return ok && b.IsBoolFlag()
 }
 
 // cutCommand splits args at the first "--".

@@ -1,10 +1,12 @@
 package main
 
 import (
+	"errors"
 	"io"
 	"net/http"
 	"net/http/httptest"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -34,6 +36,14 @@ func TestServiceUsage(t *testing.T) {
 		write + "--setup-body x -- app":           `--setup "" must be a URL`,
 		write + "--header A:{env:NOT_SET} -- app": "environment variable NOT_SET",
 		write + "-- app {env:HOME}":               "works only in --header",
+		write + "--ttl 2000 -- app":               "the unit is missing: write 2000s for seconds or 2000ms",
+		"--duration 30":                           "the unit is missing",
+		write + "--once -- app":                   "invalid Once",
+		write + "--refused 200 -- app":            "must be HTTP statuses from 300 to 599",
+		write + "--pause x{name} -- app":          "--pause and --resume must be given together",
+		write + "--kill x -- app":                 "must select the replica",
+		write + "--kill {nam} -- app":             "unknown placeholder {nam}",
+		write + "--relay-host 0.0.0.0 -- app":     "invalid RelayHost",
 		write + "--replicas 10 -- app":            "must be from 1 to 9",
 		write + "--faults clock -- app":           "must be partition,",
 	} {
@@ -84,6 +94,24 @@ func TestRequestTemplates(t *testing.T) {
 	want := []string{"PUT", "/a%2F%20%22%7Bvalue%7D%2B", `a/ "{value}+`, "application/json", "r1-7", `{"k":"a/ \"{value}+","v":7}`}
 	if err != nil || ack != (jepsenlite.Ack{Epoch: 9007199254740993, Owner: "r2"}) || !slices.Equal(got, want) {
 		t.Errorf("got %q, %+v, %v; want %q", got, ack, err, want)
+	}
+}
+
+func TestRefusedStatuses(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		status, _ := strconv.Atoi(r.URL.Path[1:])
+		w.WriteHeader(status)
+	}))
+	defer server.Close()
+	s, err := parseService([]string{"--write", "http://{addr}/{key}", "--refused", "404,409", "--refused", "421", "--", "app"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for status, want := range map[string]bool{"404": true, "421": true, "503": false} {
+		_, err := s.Write(t.Context(), jepsenlite.Replica{Listen: []string{server.Listener.Addr().String()}}, status, 1)
+		if err == nil || errors.Is(err, jepsenlite.ErrRefused) != want || errors.Is(err, jepsenlite.ErrRejected) {
+			t.Errorf("status %s: got %v, want refused to be %t", status, err, want)
+		}
 	}
 }
 

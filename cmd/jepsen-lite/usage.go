@@ -29,16 +29,22 @@ flags of run with a COMMAND:
                      counter   a write adds 1, and a read returns the sum
                      later     a write schedules work, and a read returns the {value} of all that has run
   --delay D        with --model later, when work is due (default 2 TTLs if a placeholder sends it, else 0)
+  --once           with --model later, work that a read returns twice is a violation
   --setup '[METHOD] URL'  creates {key} before its first write; status 409 means that it exists
   --setup-body TEXT       body of that request
   --write '[METHOD] URL'  adds {value} to {key}; status 2xx acknowledges it (default method POST)
   --body TEXT      body of a write (default {value}, or 1 for a counter)
+  --refused LIST   statuses that mean that a write was not applied, such as 409 (default none: unknown)
   --read '[METHOD] URL'   returns all values of {key} as text, a JSON array or a JSON object's keys
   --values PATH    where a JSON response has the values, such as .entries.id
-  --epoch NAME     header, or JSON path such as .epoch, with the lease's epoch (default Tenure-Epoch)
+  --epoch NAME     header, or JSON path such as .epoch, with the lease's epoch or fencing token (default Tenure-Epoch)
   --owner NAME     header or JSON path with the {name} of the replica that holds that epoch
   --header 'NAME: VALUE'  request header; repeatable. {env:NAME} takes a secret from the environment
-  --relay NAME=HOST:PORT  a store that replicas reach at {relay:NAME}; repeatable
+  --relay NAME=HOST:PORT  a lock server or store that replicas reach at {relay:NAME}; repeatable
+  --relay-host IP  where relays listen, for replicas in containers (default 127.0.0.1)
+  --kill TEXT      shell command that kills a replica instead of a signal, such as 'docker kill {name}';
+                   COMMAND may then exit once it has started the replica
+  --pause TEXT, --resume TEXT   shell commands that freeze a replica and let it continue
   --signal PART    what kills and pauses hit: both, parent (COMMAND) or child (default both)
   --ttl D          TTL of the service's leases (default 2s)
   --replicas N     (default 3)
@@ -49,7 +55,7 @@ flags of run with a COMMAND:
   --start-timeout D       limit for the service to start (default 1m, or 5s while it responds with 4xx)
   --faults LIST, --seed N, --plan FILE
 
-placeholders in COMMAND, URLs, bodies and headers:
+placeholders in commands, URLs, bodies and headers:
   {name}               r1, r2, ...
   {addr} {port}        where the replica must listen; {addr2} and {port2} are a second port
   {peers} {dial}       r1=HOST:PORT,... for all replicas: directly, or through relays; also {peers2}

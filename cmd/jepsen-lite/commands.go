@@ -1,0 +1,69 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os/exec"
+	"time"
+
+	"example.com/tenure/internal/input"
+	jepsenlite "example.com/tenure/jepsen-lite"
+)
+
+// This file injects faults with the commands of --kill, --pause and --resume. A signal to a
+// command such as "docker run" would not reach the replica.
+
+// commandTime limits one of these commands.
+const commandTime = time.Minute
+
+// commands returns the words of the start command, and the templates of the others.
+func (s *replicas) commands() []string {
+	return append([]string{s.killCommand, s.pauseCommand, s.resumeCommand}, s.command...)
+}
+
+func (s *replicas) checkCommands() error {
+	switch {
+	case (s.pauseCommand == "") != (s.resumeCommand == ""):
+		return errors.New("--pause and --resume must be given together")
+	case s.killCommand+s.pauseCommand != "" && s.signal != signalBoth:
+		return errors.New("--signal cannot be combined with --kill or --pause, which replace signals")
+	}
+	for flag, template := range map[string]string{"--kill": s.killCommand, "--pause": s.pauseCommand, "--resume": s.resumeCommand} {
+		if template != "" && len(placeholders(template)) == 0 {
+			return fmt.Errorf("%s %q must select the replica with a placeholder such as {name}", flag, template)
+		}
+	}
+	return nil
+}
+
+// execute runs a template in a shell. Each placeholder becomes one word.
+func (s *replicas) execute(ctx context.Context, flag, template string, r jepsenlite.Replica) error {
+	v := variablesOf(r, s.ttl)
+	for name, value := range v {
+		v[name] = input.ShellQuote(value)
+	}
+	// An interrupt must not leave a container paused or running.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), commandTime)
+	defer cancel()
+	script := v.expand(template)
+	cmd := exec.CommandContext(ctx, "sh", "-c", script)
+	cmd.WaitDelay = time.Second // for a child that keeps the output open
+	if output, err := cmd.CombinedOutput(); err != nil && !errors.Is(err, exec.ErrWaitDelay) {
+		return fmt.Errorf("%s %q: %w: %.500s", flag, script, errors.Join(err, ctx.Err()), bytes.TrimSpace(output))
+	}
+	return nil
+}
+
+// killByCommand also ends the start command, which may have time to clean up first.
+func (s *replicas) killByCommand(ctx context.Context, r jepsenlite.Replica, p *replica) error {
+	err := s.execute(ctx, "--kill", s.killCommand, r)
+	for end := time.Now().Add(min(s.ttl, 5*time.Second)); err == nil && !p.Ended() && time.Now().Before(end); {
+		time.Sleep(10 * time.Millisecond)
+	}
+	if p.Ended() {
+		return err
+	}
+	return errors.Join(err, p.Kill())
+}

@@ -1,0 +1,38 @@
+package main
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	jepsenlite "example.com/tenure/jepsen-lite"
+)
+
+// The start command exits, as "docker run -d" does. A placeholder stays one word of text.
+func TestCommandsReplaceSignals(t *testing.T) {
+	r := jepsenlite.Replica{Name: "r1", Dir: filepath.Join(t.TempDir(), "it's $(a) file"), Log: filepath.Join(t.TempDir(), "log")}
+	s := &replicas{
+		command: []string{"true"}, ttl: time.Minute, fail: func(err error) { t.Error(err) },
+		killCommand: "echo kill {name} >>{dir}", pauseCommand: "echo pause {name} >>{dir}", resumeCommand: "echo resume {name} >>{dir}",
+	}
+	if err := s.Start(t.Context(), r); err != nil {
+		t.Fatal(err)
+	}
+	if err := errors.Join(s.of(r).Err(), s.Pause(t.Context(), r), s.Resume(t.Context(), r), s.Kill(t.Context(), r)); err != nil {
+		t.Error(err)
+	}
+	if got, _ := os.ReadFile(r.Dir); string(got) != "pause r1\nresume r1\nkill r1\n" {
+		t.Errorf("the commands wrote %q", got)
+	}
+	s.pauseCommand = "echo no such container {name}; exit 1"
+	if err := s.Pause(t.Context(), r); err == nil || !strings.Contains(err.Error(), "exit status 1: no such container r1") {
+		t.Errorf("a command that fails: %v", err)
+	}
+	s.pauseCommand = ""
+	if err := s.Pause(t.Context(), r); !errors.Is(err, errors.ErrUnsupported) {
+		t.Errorf("a pause with only --kill: %v", err)
+	}
+}
