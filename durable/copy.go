@@ -16,7 +16,8 @@ import (
 //
 // The destination must be empty, or an earlier copy of s that has not been adopted. Only
 // what has changed is transferred, so repeat the call to update a backup or to resume
-// after an error. Keys that were erased in s are erased in the destination. The objects
+// after an error. Keys that were erased in s are erased in the destination, which gets
+// the copies that Erase has kept of them, until these expire or are purged. The objects
 // that the destination already has are read, and replaced if they are damaged. A key fails
 // with [ErrWrongStore] if s has evidently lost records that the destination has.
 //
@@ -29,7 +30,7 @@ func (s *Store) CopyTo(ctx context.Context, to *Store, report func(KeyInfo)) err
 		return fmt.Errorf("durable: copy: %w", err)
 	}
 	if err := s.readAll(ctx, "copy", report, func(ctx context.Context, r *reading) KeyInfo {
-		c := keyCopy{from: r, to: to.at(r.id)}
+		c := keyCopy{source: s, from: r, to: to.at(r.id)}
 		r.info.Err = c.run(ctx)
 		r.info.ID, r.info.Seq, r.info.Backlog, r.info.Bytes = r.id, 0, 0, c.transferred.Load()
 		return r.info

@@ -16,6 +16,7 @@ import (
 
 // A keyCopy copies one key. An object has the same name and content in both stores.
 type keyCopy struct {
+	source      *Store
 	from        *reading
 	to          keyStore
 	transferred atomic.Int64
@@ -43,6 +44,8 @@ func (c *keyCopy) run(ctx context.Context) (err error) {
 	info, h := c.from.run(ctx), c.from.head
 	h.compressed = false // the copy has no history, so 0.4.0 can read it
 	switch {
+	case info.Err == nil && h.isBin():
+		return c.source.copyBin(ctx, bin{c.from.keyStore}, bin{c.to})
 	case info.Err != nil || h.seal == 0:
 		return info.Err
 	case h.empty():
@@ -51,6 +54,9 @@ func (c *keyCopy) run(ctx context.Context) (err error) {
 		if err = c.prepare(); err == nil {
 			err = c.to.replaceName(ctx, keyName{info.Key, info.Lease})
 		}
+	}
+	if err == nil && !c.head.empty() && c.hasAnotherLog() { // a deleted log's kept copy must arrive first
+		err = c.source.copyBin(ctx, c.from.bin(), c.to.bin())
 	}
 	if err == nil && !sameHead(h, c.head) {
 		if err = c.swap(ctx, h); err == nil {
@@ -61,6 +67,14 @@ func (c *keyCopy) run(ctx context.Context) (err error) {
 		return err
 	}
 	return c.to.deleteListed(ctx, h, c.names)
+}
+
+// hasAnotherLog reports whether the source has nothing of the log that was copied, as after an
+// Erase or a Restore. All objects of another log have later epochs.
+func (c *keyCopy) hasAnotherLog() bool {
+	source := c.from.head
+	oldest := min(cmp.Or(source.snapshot.layers()[0].epoch, source.tail), source.segment(source.first).epoch)
+	return source.empty() || oldest > c.head.tail
 }
 
 func (c *keyCopy) swap(ctx context.Context, h head) (err error) {
@@ -128,10 +142,9 @@ func (c *keyCopy) begin(ctx context.Context) error {
 }
 
 // sourceHasLost reports whether the source has the log that was copied, but less of it.
-// After an Erase or a Restore it has another log, all of whose objects have later epochs.
 func (c *keyCopy) sourceHasLost() bool {
 	source, h := c.from.head, c.head
-	if oldest := min(cmp.Or(source.snapshot.layers()[0].epoch, source.tail), source.segment(source.first).epoch); oldest > h.tail {
+	if c.hasAnotherLog() {
 		return false
 	}
 	end, writer := h.firstGap(c.objects), h.snapshot.epoch

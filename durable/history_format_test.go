@@ -20,6 +20,9 @@ func PeekHead(id string, data []byte) (seal, tail uint64) {
 // AtticID returns the ID under which a key's history is stored.
 func AtticID(key string) string { return keyStore{id: keyID(key)}.attic().id }
 
+// BinID returns the ID under which the copies of an erased key are stored.
+func BinID(key string) string { return keyStore{id: keyID(key)}.bin().id }
+
 func timedHead() head {
 	h := layeredHead
 	h.lineage = lineage{Since: 1 << 60, Writer: 7, Past: upload{7, 1}, Restored: bookmark{2, 5}, Restores: true}

@@ -80,11 +80,13 @@ func (k keyStore) deleteName(ctx context.Context) error {
 // like a keyStore, but only in the right store and for the right fleet.
 type claim struct {
 	keyStore
-	store *Store
-	want  keyName
+	store  *Store
+	want   keyName
+	vacant bool // a restore must not replace a log
 
 	// The results of inspect.
 	retention   time.Duration
+	keepDeleted time.Duration
 	identified  bool // the store has an identity
 	named       bool // the key has a log, and its name is stored
 	hasLog      bool
@@ -108,6 +110,7 @@ func (c *claim) inspect(ctx context.Context) (head, string, error) {
 		id, idErr = c.store.checkRecord(ctx)
 	}
 	c.identified, c.retention, c.hasLog = id.ID != "", id.Retention, !h.empty()
+	c.keepDeleted = id.KeepDeleted
 	c.compress = id.compresses()
 	c.named = c.hasLog && name == c.want
 	c.staleName = name != c.want && name != keyName{}

@@ -116,7 +116,7 @@ func (r *restoration) readFrom(ctx context.Context, from *Store, upTo uint64) er
 
 // write keeps the old log as a chapter if the key is to have a history.
 func (r *restoration) write(ctx context.Context) error {
-	for r.retention != RetentionOff {
+	for r.retention != RetentionOff && !r.vacant {
 		h, version, err := r.inspect(ctx)
 		switch {
 		case r.damagedHead || err == nil && h.lost():
@@ -230,6 +230,9 @@ func (c *claim) inspectToRestore(ctx context.Context, epoch uint64) (string, err
 	if err == nil && h.seal >= epoch {
 		err = sealedError(epoch, h.seal)
 	}
+	if err == nil && c.vacant && (c.hasLog || c.damagedHead) {
+		err = ErrInUse
+	}
 	return version, err
 }
 
@@ -252,6 +255,9 @@ func (c *claim) prepareRestore(ctx context.Context, epoch uint64) error {
 	}
 	if version != "" {
 		return nil
+	}
+	if lost && c.vacant {
+		return ErrInUse
 	}
 	// Put needs a head. If the key has lost its head, it must stay damaged until the swap.
 	placeholder := head{}

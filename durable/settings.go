@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"strconv"
 	"strings"
+	"time"
 
 	"example.com/tenure"
 	"example.com/tenure/internal/fleet/keys"
@@ -17,13 +18,15 @@ import (
 // Settings apply to a whole store, in addition to [Identity.Retention]. A copy of the store
 // gets them too. Version 0.4.0 drops them when it sets the retention or adopts the store.
 type Settings struct {
-	Compression bool `json:"compression"` // see [Store.SetCompression]
+	Compression bool          `json:"compression"`  // see [Store.SetCompression]
+	KeepDeleted time.Duration `json:"keep_deleted"` // see [Store.SetKeepDeleted]
 }
 
 // storedSettings are the part of an identity record that 0.4.0 does not know.
 type storedSettings struct {
-	Compression *bool `json:"compression,omitempty"` // nil until it is chosen
-	Unswept     bool  `json:"unswept,omitempty"`     // no sweep has begun since the retention was turned off
+	Compression *bool         `json:"compression,omitempty"` // nil until it is chosen
+	KeepDeleted time.Duration `json:"keep_deleted,omitempty"`
+	Unswept     bool          `json:"unswept,omitempty"` // no sweep has begun since the retention was turned off
 }
 
 func (s storedSettings) compresses() bool { return s.Compression != nil && *s.Compression }
@@ -34,7 +37,7 @@ func (s *Store) Settings(ctx context.Context) (Settings, error) {
 	if err != nil {
 		return Settings{}, fmt.Errorf("durable: %w", err)
 	}
-	return Settings{Compression: id.compresses()}, nil
+	return Settings{Compression: id.compresses(), KeepDeleted: id.KeepDeleted}, nil
 }
 
 // A requirement is what every replica must support before a setting is turned on.
@@ -47,6 +50,7 @@ var (
 	noRequirement      = requirement{}
 	historySupport     = requirement{3, "0.3.0 or earlier, which cannot open a tenant that records history"}
 	compressionSupport = requirement{4, "0.4.0 or earlier, which cannot open a tenant with a compressed history"}
+	keepingSupport     = requirement{4, "0.4.0 or earlier, which keeps no copy of a tenant that it deletes"}
 )
 
 var errOlderReplica = errors.New("upgrade all replicas first")

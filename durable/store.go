@@ -58,6 +58,8 @@ func (s *Store) forKey(key string, lease *holder.Lease) (*claim, error) {
 // nil the data is never read again. After an error the log is either whole or erased,
 // and the call can be repeated.
 //
+// After [Store.SetKeepDeleted], it first copies the log. Only [Store.Undelete] reads that copy.
+//
 // A small head remains permanently to fence off earlier owners, even for a key that
 // never existed. Creating the key again takes a new lease.
 func (s *Store) Erase(ctx context.Context, key string, lease *holder.Lease) error {
@@ -78,7 +80,13 @@ func (c *claim) erase(ctx context.Context, epoch uint64) error {
 		if h.seal > erased.seal {
 			return sealedError(epoch, h.seal)
 		}
-		if _, err = c.publish(ctx, version, erased); err == nil {
+		if c.keepDeleted > 0 && !h.empty() && !h.lost() {
+			version, err = c.keepCopy(ctx, h, version, epoch)
+		}
+		if err == nil {
+			_, err = c.publish(ctx, version, erased)
+		}
+		if err == nil {
 			if h.hasHistory() || c.retention != 0 { // the latter covers a repeated call
 				err = c.eraseHistory(ctx, epoch)
 			}

@@ -33,9 +33,9 @@ type sweepRecord struct {
 }
 
 // Sweep deletes the objects that crashed or paused owners left behind, and the history
-// that has expired by this host's clock, for all keys. It needs no lease and is safe at
-// any time. It skips keys in an unknown format. If some keys fail, it sweeps the others and
-// reports the first failure.
+// and copies of deleted keys that have expired by this host's clock. It needs no lease and
+// is safe at any time. It skips keys in an unknown format. If some keys fail, it sweeps the
+// others and reports the first failure.
 //
 // It reads the head of every key that has a log, so run it about daily, on one replica.
 func (s *Store) Sweep(ctx context.Context) error {
@@ -103,13 +103,17 @@ func (s *Store) recordSweep(ctx context.Context, historyBytes int64) error {
 // sweepKeys yields the outcome for each key, and then any error that ended the sweep. It adds
 // the size of the remaining histories to historyBytes.
 func (s *Store) sweepKeys(ctx context.Context, id Identity, historyBytes *atomic.Int64) iter.Seq2[error, error] {
-	var attics sync.Map // that have been swept
+	var swept sync.Map // the attics and bins, which are swept as a whole
 	sweep := func(ctx context.Context, k keyStore, names []string) error {
-		if !slices.ContainsFunc(names, func(name string) bool { return strings.HasPrefix(name, atticPrefix) }) {
+		isBin := anyHasPrefix(names, keptPrefix)
+		if !isBin && !anyHasPrefix(names, atticPrefix) {
 			return k.sweepNames(ctx, id, names)
 		}
-		if _, swept := attics.LoadOrStore(k.id, true); swept {
+		if _, done := swept.LoadOrStore(k.id, true); done {
 			return nil
+		}
+		if isBin {
+			return s.sweepBin(ctx, bin{k}, id)
 		}
 		err := s.sweepHistory(ctx, k.attic())
 		bytes, sizeErr := s.historyBytes(ctx, k.attic())
@@ -125,6 +129,10 @@ func (s *Store) sweepKeys(ctx context.Context, id Identity, historyBytes *atomic
 		k := s.at(keyID)
 		return k.inBatches(ctx, func(names []string) error { return sweep(ctx, k, names) })
 	})
+}
+
+func anyHasPrefix(names []string, prefix string) bool {
+	return slices.ContainsFunc(names, func(name string) bool { return strings.HasPrefix(name, prefix) })
 }
 
 // inBatches passes the names of the key's objects to f, up to deleteBatch at a time.

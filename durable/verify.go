@@ -48,7 +48,8 @@ func (s snapshot) isFull(n uint64) bool {
 }
 
 // Verify is [Store.List], but reads every object, and checks every checksum and reference,
-// also in the history. The error of a damaged key matches [ErrDamaged]. In a program that
+// also in the history and in the copies of deleted keys.
+// The error of a damaged key matches [ErrDamaged]. In a program that
 // links package sqlitedb, it also checks the digests of the current SQLite snapshots. It does
 // not check that the service can apply the records.
 func (s *Store) Verify(ctx context.Context, report func(KeyInfo)) error {
@@ -56,6 +57,9 @@ func (s *Store) Verify(ctx context.Context, report func(KeyInfo)) error {
 		info := r.verify(ctx)
 		if info.Err == nil && !info.Erased && info.Key == "" {
 			_, info.Err = r.readName(ctx)
+		}
+		if info.Err == nil && r.head.isBin() {
+			info.Err = s.verifyBin(ctx, bin{r.keyStore})
 		}
 		if info.Err == nil && r.head.hasHistory() {
 			info.Err = s.verifyHistory(ctx, s.at(r.id))

@@ -33,7 +33,8 @@ func Creating(ctx context.Context) bool { return local.Creating(ctx) }
 //
 // After nil, the tenant's data is never read again. After an error it is whole
 // or empty: call Delete again. A later request opens an empty tenant unless Open
-// rejects the name, so remove the account first.
+// rejects the name, so remove the account first. To let an operator undo a deletion,
+// see durable.Store.SetKeepDeleted.
 //
 // If another replica is responsible and serves [Fleet.Calls], Delete forwards to it, and
 // returns that replica's error as a [*CallError]. If it does not serve them, or runs

@@ -33,6 +33,8 @@ func TestHistoryOnEveryBackend(t *testing.T) {
 			t.Parallel()
 			ctx, b := t.Context(), retaining(t, backend.open(t))
 			store, states := durable.New(b), make(map[time.Time]string)
+			must(t, store.SetCompression(ctx, nil, "", true))
+			must(t, store.SetKeepDeleted(ctx, nil, "", time.Hour))
 			var state scenario.State
 			log, err := store.Open(ctx, "k", scenario.Lease(t, 1), state.Options())
 			must(t, err)
@@ -50,12 +52,14 @@ func TestHistoryOnEveryBackend(t *testing.T) {
 					t.Errorf("at %v: got %q, %v, want %q", at, got, err, want)
 				}
 			}
-			historyObjects := func() (n int) {
+			historyBytes := func() (n int64) {
 				for id, err := range b.IDs(ctx) {
 					must(t, err)
 					for name, err := range b.List(ctx, id) {
 						if must(t, err); strings.HasPrefix(name, "past-") {
-							n++
+							data, err := b.Get(ctx, id, name)
+							must(t, err)
+							n += int64(len(data))
 						}
 					}
 				}
@@ -67,6 +71,9 @@ func TestHistoryOnEveryBackend(t *testing.T) {
 			wantAt(durable.Point{Time: time.Now()}, "0 1 2")
 			must(t, store.Sweep(ctx))
 			must(t, store.Verify(ctx, nil))
+			if stat, err := store.Stat(ctx, "k"); err != nil || stat.HistoryBytes != historyBytes() {
+				t.Errorf("got %+v, %v, want a history of %d bytes", stat, err, historyBytes())
+			}
 			for at, want := range states {
 				wantAt(durable.Point{Time: at}, want)
 			}
@@ -74,16 +81,24 @@ func TestHistoryOnEveryBackend(t *testing.T) {
 			must(t, err)
 
 			must(t, store.SetRetention(ctx, nil, "", time.Nanosecond))
-			if must(t, store.Sweep(ctx)); historyObjects() > 0 {
-				t.Errorf("%d objects outlived the retention", historyObjects())
+			if must(t, store.Sweep(ctx)); historyBytes() > 0 {
+				t.Errorf("%d bytes outlived the retention", historyBytes())
 			}
 			wantAt(durable.Point{Time: time.Now()}, strings.Join(state, " "))
 
 			_, err = store.Restore(ctx, "k", scenario.Lease(t, 4), store, 0)
 			must(t, err)
-			before := historyObjects()
-			if must(t, store.Erase(ctx, "k", scenario.Lease(t, 5))); before == 0 || historyObjects() > 0 {
-				t.Errorf("Erase left %d of %d objects", historyObjects(), before)
+			before := historyBytes()
+			if must(t, store.Erase(ctx, "k", scenario.Lease(t, 5))); before == 0 || historyBytes() > 0 {
+				t.Errorf("Erase left %d of %d bytes", historyBytes(), before)
+			}
+
+			must(t, store.Sweep(ctx))
+			_, err = store.Undelete(ctx, "k", scenario.Lease(t, 6), store, 0)
+			must(t, err)
+			wantAt(durable.Point{Time: time.Now()}, strings.Join(state, " "))
+			if purged, err := store.Purge(ctx, "k"); purged != 1 || err != nil {
+				t.Errorf("purged %d copies, %v", purged, err)
 			}
 		})
 	}

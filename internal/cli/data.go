@@ -35,6 +35,10 @@ URLs need a released binary. The first six actions do not contact the cluster.
   sweep                     delete expired history now; a service does so daily
   retention [PERIOD|off]    show or set how long earlier states are kept, such as 30d
   compression [on|off]      show or set whether that history is compressed
+  keep-deleted [PERIOD|off] show or set how long a deletion can be undone
+  deleted [KEY]             list the kept copies of deleted tenants
+  undelete KEY              bring a deleted tenant back, unless its name is in use
+  purge KEY                 delete the kept copies of a deleted tenant now
   restore KEY --at TIME     return one tenant to an earlier state
   restore --all --at TIME   the same for every tenant that has changed; repeatable
   restore --run ID          continue a restore of many tenants; --undo undoes any run
@@ -112,6 +116,11 @@ var dataActions = []dataAction{
 	{"sweep", "", nil, []string{"store"}, (*dataCall).sweep},
 	{"retention", "", []string{"[PERIOD]"}, []string{"store", "fleet"}, (*dataCall).retention},
 	{"compression", "", []string{"[on|off]"}, []string{"store", "fleet"}, (*dataCall).compression},
+	{"keep-deleted", "", []string{"[PERIOD]"}, []string{"store", "fleet"}, (*dataCall).keepDeleted},
+	{"deleted", "", []string{"[KEY]"}, []string{"store"}, (*dataCall).listDeleted},
+	{"undelete", "from", []string{"KEY"}, []string{"store", "fleet", "at"}, (*dataCall).undelete},
+	{"undelete", "", []string{"KEY"}, []string{"store", "fleet", "at"}, (*dataCall).undelete},
+	{"purge", "", []string{"KEY"}, []string{"store"}, (*dataCall).purge},
 	{"restore", "all", nil, restoreManyFlags, (*dataCall).restoreMany},
 	{"restore", "tenants", nil, restoreManyFlags, (*dataCall).restoreMany},
 	{"restore", "run", nil, []string{"store", "fleet", "dry-run", "or-earliest", "again", "undo"}, (*dataCall).restoreMany},
@@ -132,7 +141,7 @@ func prepareData(c *call) action {
 	c.operand("ACTION", func(name string) error {
 		i := slices.IndexFunc(dataActions, func(a dataAction) bool { return a.name == name && (a.form == "" || d.asks(a.form)) })
 		if i < 0 {
-			return errors.New("must be list, show, export, verify, copy, sweep, retention, compression, restore, import, edit, adopt or wake") // the value may be a URL
+			return errors.New("must be list, show, export, verify, copy, sweep, retention, compression, keep-deleted, deleted, undelete, purge, restore, import, edit, adopt or wake") // the value may be a URL
 		}
 		chosen = dataActions[i]
 		return nil
@@ -140,7 +149,7 @@ func prepareData(c *call) action {
 	operands := []*operand{c.option("KEY|FROM", nil), c.option("PATH|TO", nil)}
 	c.split = d.splitCommand
 	d.store = c.text(flagRow{name: "store", value: "STORE", usage: "the store (default $" + storeVariable + ")"}, nil)
-	d.from = c.text(flagRow{name: "from", value: "STORE", usage: "restore: the store to read; it can equal --store"}, nil)
+	d.from = c.text(flagRow{name: "from", value: "STORE", usage: "restore, undelete: the store to read; it can equal --store"}, nil)
 	c.add(flagRow{name: "up-to", value: "N", usage: "restore: omit the records after this one"}, func(text string) (err error) {
 		if d.upTo, err = strconv.ParseUint(strings.TrimSpace(text), 10, 64); err != nil || d.upTo == 0 {
 			return invalid("up_to", strconv.Quote(text), "a record's sequence number, from 1")

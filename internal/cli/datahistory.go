@@ -78,6 +78,7 @@ var (
 // target returns the state that a restore to at brings back.
 func (d *dataCall) target(ctx context.Context, store *durable.Store, key string, at durable.Point) (durable.Point, error) {
 	p, err := store.PointAt(ctx, key, at)
+	err = d.explainDeleted(ctx, store, key, err)
 	if !errors.Is(err, durable.ErrNoHistory) || at.Bookmark != "" {
 		return p, err
 	}
