@@ -152,3 +152,32 @@ func TestBriefJobFailureIsNotListed(t *testing.T) {
 		}
 	})
 }
+
+func TestCauseOfAFailingJobFollowsItsTenant(t *testing.T) {
+	withAlarms(t, func(w *world, all []*replica, a *agenda) {
+		var delays []time.Duration
+		for i := range 20 { // each is due while the tenant closes after the one before
+			delays = append(delays, 20*time.Second+time.Duration(i)*time.Second)
+		}
+		w.must(a.set(all[0], "ann", append(delays, time.Hour)...))
+		first := w.ownerOf("ann").name
+		time.Sleep(15 * time.Second)
+		for range 40 {
+			time.Sleep(time.Second)
+			if _, explained := w.jobProblems("at " + first); explained != 1 {
+				w.Fatal("the cause is missing")
+			}
+		}
+		w.must(fleet.Cordon(w.Context(), w.store, "books", first))
+		time.Sleep(30 * time.Second)
+		if problems := all[0].Status().Problems; len(problems) != 1 || len(problems[0].Replicas) != 1 || problems[0].Replicas[0] == first {
+			w.Errorf("after %s was cordoned, the problems are %+v", first, problems)
+		}
+	}, closeTakes(1500*time.Millisecond), func(c *fleet.Config[*book]) {
+		next := c.NextAlarm
+		c.NextAlarm = func(ctx context.Context, b *book) (time.Time, error) {
+			alarm.ReportJobs(ctx, errors.New("failed at "+c.Replica))
+			return next(ctx, b)
+		}
+	})
+}

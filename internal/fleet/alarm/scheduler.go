@@ -97,11 +97,12 @@ type Scheduler struct {
 
 // An entry exists for each tenant that is open here or has a hint.
 type entry struct {
-	tenant string
-	hints  []hint
-	tenure *Tenure // nil unless the tenant is open here
-	timer  instant // the tenure's
-	due    instant // the time of the work, as last read
+	tenant    string
+	hints     []hint
+	tenure    *Tenure // nil unless the tenant is open here
+	lastEpoch uint64  // of the latest tenure here
+	timer     instant // the tenure's
+	due       instant // the time of the work, as last read
 
 	backoff
 	notBefore         instant
@@ -137,6 +138,9 @@ func (s *Scheduler) put(key string, exists bool) {
 			if e.hints = append(e.hints, h); e.tenure == nil && h.at > now() {
 				e.notBefore = 0 // another replica has rescheduled the work
 			}
+		}
+		if exists && e.tenure == nil && h.epoch > e.lastEpoch {
+			s.reportJobs(e, nil) // the replica that wrote the hint knows better
 		}
 		s.update(e)
 	}
@@ -312,7 +316,6 @@ func (s *Scheduler) leaveToOthers(e *entry) {
 	overdue := time.Duration(min(max(now()-e.earliest(), 0), instant(4*s.Work.TTL.Milliseconds()))) * time.Millisecond
 	e.notBefore = after(max(overdue/4, minRecheck))
 	s.report(e, nil)
-	s.reportJobs(e, nil)
 }
 
 func (s *Scheduler) start(e *entry) {

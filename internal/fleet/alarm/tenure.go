@@ -76,6 +76,7 @@ func (s *Scheduler) Opened(tenant string, epoch uint64, calls Callbacks) *Tenure
 	defer s.mu.Unlock()
 	e := s.entry(tenant)
 	e.tenure, e.timer = t, after(firstRead)
+	e.lastEpoch = epoch
 	if e.failures+e.repeats == 0 || !e.entered { // a backoff for failed wakes has lost its cause
 		e.notBefore = 0
 	}
