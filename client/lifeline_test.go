@@ -43,6 +43,9 @@ func openLoneNode(t *testing.T) string {
 	if err := n.WaitReady(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+	if route.LifelineOf(n) == nil {
+		t.Error("a node on TCP has no lifeline")
+	}
 	return addr
 }
 

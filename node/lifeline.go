@@ -6,12 +6,13 @@ import (
 	"example.com/tenure/internal/route"
 )
 
-// offerLifeline lets a holder in this process renew through the other nodes while this node
-// is starved. network is the configured one, without TLS.
-func (n *Node) offerLifeline(network Network) {
-	if route.SupportsLifeline(network) {
-		n.router.Lifeline = &route.Lifeline{Store: n, Pool: n.conns, Addrs: n.otherAddrs, TLS: n.cfg.TLS, Stopped: n.failed}
+// newLifeline lets a holder in this process renew through the other nodes while this node
+// is starved. network is the configured one, without TLS. The result is nil for a custom one.
+func (n *Node) newLifeline(network Network) *route.Lifeline {
+	if !route.SupportsLifeline(network) {
+		return nil
 	}
+	return &route.Lifeline{Store: n, Pool: n.conns, Addrs: n.otherAddrs, TLS: n.cfg.TLS, Stopped: n.failed}
 }
 
 func (n *Node) otherAddrs() []string {

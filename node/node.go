@@ -135,7 +135,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 		n.teardown()
 		return nil, err
 	}
-	n.offerLifeline(network)
+	own.Lifeline = n.newLifeline(network)
 	return n, nil
 }
 
