@@ -28,11 +28,11 @@ import (
 
 var binaries = flag.String("binaries", "", "directory with each release's programs, as RELEASE/PROGRAM")
 
-const first, second, third, latest, current = "68f3dd0", "5a35312", "dab702b", "718078c", "current"
+const first, second, third, fourth, latest, current = "68f3dd0", "5a35312", "dab702b", "718078c", "d604da09", "current"
 
 // fromEachRelease runs test for the releases that allow a rolling upgrade.
 func fromEachRelease(t *testing.T, test func(t *testing.T, previous string)) {
-	for _, release := range []string{second, third, latest} {
+	for _, release := range []string{second, third, fourth, latest} {
 		t.Run(release, func(t *testing.T) { test(t, release) })
 	}
 }

@@ -98,7 +98,7 @@ func (f *notesFleet) written() int {
 
 // Tenants sleep, wake and move between the two releases, so each reads what the other stored.
 func TestBinariesNotes(t *testing.T) {
-	for _, release := range []string{third, latest} {
+	for _, release := range []string{third, fourth, latest} {
 		t.Run(release, func(t *testing.T) { upgradeNotes(t, release) })
 	}
 }

@@ -33,7 +33,7 @@ type reminders struct {
 
 // eachReminders runs test on a copy of the data of each release that had SQLite tenants.
 func eachReminders(t *testing.T, test func(*testing.T, reminders)) {
-	for _, release := range []string{"718078c"} {
+	for _, release := range []string{"718078c", "d604da09"} {
 		t.Run(release, func(t *testing.T) {
 			r := reminders{dir: filepath.Join(released.Extract(t, release), "reminders"), exports: map[string]string{}}
 			list, err := os.ReadFile(filepath.Join(r.dir, "exports.sha256"))
@@ -65,10 +65,10 @@ func (r reminders) compare(t *testing.T, tenant, path string) {
 	}
 }
 
-// join starts the release's node and a fleet on it, a day after the recording. It must be
-// called in virtual time.
+// join starts the release's node and a fleet on it, some days after the recordings. It must
+// be called in virtual time.
 func (r reminders) join(t *testing.T, cache string, config fleet.Config[*sqlitedb.DB]) *fleet.Fleet[*sqlitedb.DB] {
-	time.Sleep(time.Until(time.Date(2026, 12, 28, 0, 0, 0, 0, time.UTC)))
+	time.Sleep(time.Until(time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)))
 	const addr = "127.0.0.1:17619"
 	n, err := node.Open(t.Context(), node.Config{
 		ID: "r1", Listen: addr, Peers: []node.Peer{{ID: "r1", Addr: addr}},
