@@ -21,7 +21,7 @@ jobs:
           - {part: deployments, minutes: 90}
           - {part: stores, minutes: 60}
           - {part: sdk, minutes: 45}
-          - {part: running, minutes: 20}
+          - {part: running, minutes: 45}
           - {part: detection, minutes: 120}
           - {part: samples, minutes: 30}
           - {part: scale, minutes: 45}
