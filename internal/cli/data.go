@@ -71,8 +71,8 @@ The exit code is 1 if a key is damaged or fails, after all others were handled.
 
 const storeVariable = "TENURE_STORE"
 
-// monthPattern matches a year and a month that cannot be a bookmark, which has no leading zero.
-var monthPattern = regexp.MustCompile(`^\d{4}-0\d$`)
+// monthPattern matches a year and a month, which have the form of a bookmark.
+var monthPattern = regexp.MustCompile(`^20\d\d-(0\d|1[0-2])$`)
 
 // A dataCall is one call of 'tenure data'.
 type dataCall struct {
@@ -158,17 +158,7 @@ func prepareData(c *call) action {
 	})
 	d.fleet = c.text(flagRow{name: "fleet", value: "NAME", usage: "the fleet (default: the one that the store names)"}, tenure.ValidateKey)
 	d.empty = c.toggle("empty", "adopt: accept a store without keys")
-	c.add(flagRow{name: "at", value: "TIME", usage: `export, restore: a bookmark, 03:12, "2025-01-31 03:12", RFC 3339 or "90m ago"`}, func(text string) (err error) {
-		if d.at = (durable.Point{Bookmark: strings.TrimSpace(text)}); !bookmarkPattern.MatchString(d.at.Bookmark) {
-			d.at.Bookmark = ""
-			d.at.Time, err = c.instant("at", text)
-			later, _ := input.Time("at", text, time.Now().Add(time.Millisecond))
-			d.relative = !later.Equal(d.at.Time)
-		} else if monthPattern.MatchString(d.at.Bookmark) {
-			err = invalid("at", strconv.Quote(text), "a complete date, such as "+d.at.Bookmark+"-01")
-		}
-		return err
-	})
+	c.add(flagRow{name: "at", value: "TIME", usage: `export, restore: a bookmark, 03:12, "2025-01-31 03:12", RFC 3339 or "90m ago"`}, d.setAt)
 	c.add(flagRow{name: "changed-before", value: "TIME", usage: "restore --all, --tenants: keep tenants that first changed after this time"}, func(text string) (err error) {
 		d.changedBefore, err = c.instant("changed_before", text)
 		return err
@@ -194,6 +184,25 @@ func prepareData(c *call) action {
 		}()
 		return chosen.run(d, ctx)
 	}
+}
+
+func (d *dataCall) setAt(text string) (err error) {
+	bookmark := strings.TrimSpace(text)
+	if !bookmarkPattern.MatchString(bookmark) {
+		d.at = durable.Point{}
+		d.at.Time, err = d.instant("at", text)
+		later, _ := input.Time("at", text, time.Now().Add(time.Millisecond))
+		d.relative = !later.Equal(d.at.Time)
+		return err
+	}
+	d.at = durable.Point{Bookmark: bookmark}
+	if month := monthPattern.FindStringSubmatch(bookmark); month != nil {
+		if strings.HasPrefix(month[1], "0") { // no bookmark has a leading zero
+			return invalid("at", strconv.Quote(text), "a complete date, such as "+bookmark+"-01")
+		}
+		d.warnLater(fmt.Sprintf("%s is no complete date, and is taken for a bookmark; for a date, write %[1]s-01", bookmark))
+	}
+	return nil
 }
 
 // splitCommand takes the command of edit from what follows "--". A KEY that starts with a dash

@@ -184,6 +184,12 @@ func (d *dataCall) editMany(ctx context.Context) error {
 		if m.run, err = m.chooseEdit(ctx, h); err != nil {
 			return err
 		}
+		script := sync.OnceValues(func() ([]byte, error) { return m.readScript(ctx) })
+		if m.run.input { // without it, the command would succeed and change nothing
+			if text, err := script(); err != nil || len(text) == 0 {
+				return cmp.Or[error](err, m.usage("the command of run %s has read standard input; give it that input again", m.run.ID))
+			}
+		}
 		suffix := " --"
 		for _, arg := range m.command {
 			suffix += " " + input.ShellQuote(arg)
@@ -191,7 +197,6 @@ func (d *dataCall) editMany(ctx context.Context) error {
 		if err := m.start(ctx, "edit", suffix); err != nil {
 			return err
 		}
-		script := sync.OnceValues(m.readScript)
 		n, err := m.eachChange(ctx, "editing", m.names(), func(ctx context.Context, r *tenantResult, idle func()) error {
 			return m.editTenant(ctx, r, idle, script)
 		})
@@ -266,11 +271,18 @@ func (m *manyCall) editTenant(ctx context.Context, r *tenantResult, idle func(),
 }
 
 // readScript returns the standard input that every tenant's command receives.
-func (d *dataCall) readScript() ([]byte, error) {
-	if file, ok := d.stdin.(*os.File); d.stdin == nil || ok && isatty.IsTerminal(file.Fd()) {
+func (m *manyCall) readScript(ctx context.Context) ([]byte, error) {
+	if file, ok := m.stdin.(*os.File); m.stdin == nil || ok && isatty.IsTerminal(file.Fd()) {
 		return nil, nil
 	}
-	return input.ReadAll("standard input", d.stdin)
+	text, err := input.ReadAll("standard input", m.stdin)
+	if err == nil && len(text) > 0 && !m.run.input {
+		err = m.journal.record(ctx, m.run, runPart{Input: true})
+	}
+	if err != nil {
+		return nil, err
+	}
+	return text, nil
 }
 
 // scriptPipe returns a file from which a command can read the script. A command that reads

@@ -161,8 +161,16 @@ func TestEditAllRunsOnceOnEachTenant(t *testing.T) {
 
 	list := filepath.Join(t.TempDir(), "list")
 	s.check(os.WriteFile(list, []byte("ann\nbob\n"), 0o600))
-	s.check(exec(t.Context(), []string{"data", "edit", "--tenants", list, "--", "sh", "-s", "{}"}, strings.NewReader(increment), io.Discard, io.Discard,
-		[]string{addrVariable + "=" + s.addr, storeVariable + "=" + s.live}))
+	edit = []string{"edit", "--tenants", list, "--", "sh", "-s", "{}"}
+	withScript := func(script string) error {
+		return exec(t.Context(), append([]string{"data"}, edit...), strings.NewReader(script), io.Discard, io.Discard,
+			[]string{addrVariable + "=" + s.addr, storeVariable + "=" + s.live})
+	}
+	if withScript(`test $TENURE_TENANT = ann && `+increment) == nil {
+		t.Error("the edit of bob has not failed")
+	}
+	s.data(2, `give it that input again`, edit...)
+	s.check(withScript(increment))
 	s.hasCounter("ann", 1)
 	s.hasCounter("bob", 1)
 	s.hasCounter("cy", 0)

@@ -107,9 +107,10 @@ func (d *dataCall) restoreAt(ctx context.Context) error {
 	what := nameCell(key) + " to " + describePoint(p)
 	if *d.dryRun {
 		r := tenantResult{Key: key, Outcome: outcomePlanned, At: p}
-		if r.DueJobs, err = dueJobs(ctx, store, key, p); err != nil {
+		if err := findDueJobs(ctx, store, &r); err != nil {
 			return err
 		}
+		d.printOutput(r)
 		return d.did(r, "%s", describePlan(r))
 	}
 	return d.replace(ctx, store, id, key, func(lease *holder.Lease) (durable.KeyInfo, string, error) {

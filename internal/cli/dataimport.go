@@ -19,11 +19,11 @@ import (
 	"example.com/tenure/internal/sqlitehook"
 )
 
-// A workDir is a temporary directory in which a tenant's new database is prepared.
+// A workDir is a temporary directory for the copies of a tenant's database.
 type workDir string
 
 func newWorkDir() (workDir, error) {
-	dir, err := os.MkdirTemp("", "tenure-import-")
+	dir, err := os.MkdirTemp("", "tenure-data-")
 	return workDir(dir), err
 }
 

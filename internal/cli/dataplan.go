@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -75,9 +73,11 @@ func (m *manyCall) planRestore(ctx context.Context, r *tenantResult, _ func()) e
 	return nil
 }
 
-// followsAnotherRun reports whether a run with other flags may have restored a tenant to the same state.
+// followsAnotherRun reports whether a run with another time may have restored a tenant to the same state.
 func (m *manyCall) followsAnotherRun() bool {
-	_, found := m.journal.latest(func(h runHeader) bool { return !h.repeats(m.run.runHeader) && h.Began.After(m.run.At) })
+	_, found := m.journal.latest(func(h runHeader) bool {
+		return h.Selection == m.run.Selection && h.Command == "" && !h.repeats(m.run.runHeader) && h.Began.After(m.run.At)
+	})
 	return found
 }
 
@@ -188,22 +188,26 @@ func changesSince(ctx context.Context, store *durable.Store, key, bookmark strin
 	return s, nil
 }
 
-// dueJobs counts the jobs of each name that would run immediately after a restore. It finds
-// none if the tenant is not a SQLite database.
-func dueJobs(ctx context.Context, store *durable.Store, key string, at durable.Point) (map[string]int, error) {
-	dir, err := os.MkdirTemp("", "tenure-restore-")
+// findDueJobs counts the jobs that would run immediately after a restore to r.At. It finds none
+// if the tenant is not a SQLite database.
+func findDueJobs(ctx context.Context, store *durable.Store, r *tenantResult) error {
+	work, err := newWorkDir()
 	if err != nil {
-		return nil, err
+		return err
 	}
-	defer os.RemoveAll(dir)
-	path := filepath.Join(dir, "tenant.db")
-	if err := sqlitedb.ExportAt(ctx, store, key, path, at); errors.Is(err, sqlitedb.ErrNotDatabase) {
-		return nil, nil
+	defer work.remove()
+	path := work.path("tenant.db")
+	if err := sqlitedb.ExportAt(ctx, store, r.Key, path, r.At); errors.Is(err, sqlitedb.ErrNotDatabase) {
+		return nil
 	} else if err != nil {
-		return nil, err
+		return err
 	}
 	summary, err := sqlitehook.Inspect(path, time.Now())
-	return summary.DueJobs, err
+	if err != nil { // the restore itself would succeed
+		r.Warnings = []string{fmt.Sprintf("cannot read the jobs of %s: %v", nameCell(r.Key), err)}
+	}
+	r.DueJobs = summary.DueJobs
+	return nil
 }
 
 // describePlan returns a dry run's line for a tenant.

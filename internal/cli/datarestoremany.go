@@ -127,8 +127,7 @@ func (m *manyCall) restoreTenant(ctx context.Context, r *tenantResult, idle func
 	}
 	earlier, err := m.changeOnce(ctx, r, idle, func(lease *holder.Lease, sealed *durable.Sealed, announce func(uint64) error) (err error) {
 		if *m.dryRun {
-			r.DueJobs, err = dueJobs(ctx, m.store, r.Key, r.At)
-			return err
+			return findDueJobs(ctx, m.store, r)
 		}
 		_, last, _ := strings.Cut(r.At.Bookmark, "-")
 		seq, _ := strconv.ParseUint(last, 10, 64) // the store has written it
@@ -212,8 +211,8 @@ func (m *manyCall) chooseRestore(ctx context.Context, h runHeader) (*dataRun, er
 		return newRun(h, r.tenants), nil
 	}
 	h.At, h.ChangedBefore, h.OrEarliest, h.Again = m.at.Time, m.changedBefore, *m.orEarliest, *m.again
-	last, _ := m.journal.latest(func(other runHeader) bool { return other.Selection == h.Selection })
-	if m.relative && !h.Again && h.ChangedBefore.IsZero() && last.Command == "" && last.Began.After(h.At) {
+	last, _ := m.journal.latest(func(other runHeader) bool { return other.Selection == h.Selection && other.Command == "" })
+	if m.relative && !h.Again && h.ChangedBefore.IsZero() && last.Began.After(h.At) {
 		return nil, m.usage("tenants have been restored since that time, and a relative --at selects another time in each run; give the absolute time that the first run printed")
 	}
 	if *m.undo {

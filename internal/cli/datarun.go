@@ -46,6 +46,7 @@ type runPart struct {
 	Tenants  map[string]string `json:"tenants,omitempty"` // each with its bookmark from --tenants, if any
 	Plan     []tenantResult    `json:"plan,omitempty"`
 	Change   *change           `json:"change,omitempty"`
+	Input    bool              `json:"input,omitempty"` // an edit's command gets standard input
 	Finished bool              `json:"finished,omitempty"`
 }
 
@@ -65,6 +66,7 @@ type dataRun struct {
 	tenants  map[string]string
 	plan     map[string]tenantResult
 	changes  map[string][]change
+	input    bool
 	finished bool
 	recorded bool // the journal has its header
 }
@@ -81,6 +83,7 @@ func (r *dataRun) add(p runPart) {
 	if c := p.Change; c != nil {
 		r.changes[c.Key] = append(r.changes[c.Key], *c)
 	}
+	r.input = r.input || p.Input
 	r.finished = r.finished || p.Finished
 }
 
