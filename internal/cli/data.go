@@ -77,6 +77,7 @@ var monthPattern = regexp.MustCompile(`^20\d\d-(0\d|1[0-2])$`)
 // A dataCall is one call of 'tenure data'.
 type dataCall struct {
 	*call
+	action             string
 	args               []string
 	store, from, fleet *string
 	upTo               uint64
@@ -144,6 +145,7 @@ func prepareData(c *call) action {
 			return errors.New("must be list, show, export, verify, copy, sweep, retention, compression, keep-deleted, deleted, undelete, purge, restore, import, edit, adopt or wake") // the value may be a URL
 		}
 		chosen = dataActions[i]
+		d.action = name
 		return nil
 	})
 	operands := []*operand{c.option("KEY|FROM", nil), c.option("PATH|TO", nil)}
@@ -438,7 +440,7 @@ func (d *dataCall) show(ctx context.Context) error {
 	}
 	info, err := store.Stat(ctx, d.args[0])
 	if err != nil {
-		return err
+		return d.explainDeleted(ctx, store, d.args[0], err)
 	}
 	return show(d.out, keyTable(id, info), resultOf(info))
 }

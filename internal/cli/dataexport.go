@@ -65,7 +65,7 @@ func (d *dataCall) export(ctx context.Context) error {
 		result.Format, err = "records", exportRecords(ctx, store, result.Key, result.Path, result.At, p)
 	}
 	if stop(); err != nil {
-		return err
+		return d.explainDeleted(ctx, store, result.Key, err)
 	}
 	return d.did(result, "exported %s%s to %s (%s)", nameCell(result.Key), state, result.Path, result.Format)
 }

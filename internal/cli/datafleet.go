@@ -143,9 +143,11 @@ func (d *dataCall) changeTenant(ctx context.Context, store *durable.Store, id du
 	if f.stopped {
 		d.out.note(stoppedNote)
 	}
+	irreversible := info.Undo == "" && d.action != "undelete" // which replaces nothing
 	switch {
 	case info.Undo != "":
 		defer d.out.note("to undo this, run: tenure data restore --at %s%s -- %s", info.Undo, d.repeated, input.ShellQuote(key))
+	case !irreversible:
 	case id.Retention > 0:
 		defer d.out.note("this is irreversible, because the tenant had no readable data to keep")
 	default:
@@ -159,7 +161,7 @@ func (d *dataCall) changeTenant(ctx context.Context, store *durable.Store, id du
 	return d.did(struct {
 		durable.KeyInfo
 		Irreversible bool `json:"irreversible,omitempty"`
-	}{info, info.Undo == ""}, "%s, with epoch %d", did, info.Epoch)
+	}{info, irreversible}, "%s, with epoch %d", did, info.Epoch)
 }
 
 // A storeFleet is a connection to the cluster of the fleet that uses a store.
