@@ -273,3 +273,26 @@ func TestResponseDuringATransactionIsReported(t *testing.T) {
 	a.expect("/notes/late", 204)
 	eventually(t, "the host warns", func() bool { return strings.Contains(a.output(), "acknowledged write: tenant=late") })
 }
+
+func TestCreateInAdmitWakesWhereTheRequestArrives(t *testing.T) {
+	s := newSite(t, func(c call) int {
+		if c.control == "admit" {
+			return c.at.callHost("/create", "", "Target", c.owner).status
+		}
+		return 0
+	}, "--affinity", "--no-database")
+	s.features = "admit"
+	a := s.start("a")
+	s.start("b")
+	for i := range 12 {
+		if got := a.retry(fmt.Sprint("/notes/t", i)).header.Get("Replica"); got != "a" {
+			t.Errorf("tenant t%d woke on %s", i, got)
+		}
+	}
+}
+
+func TestOpenReportsMigrations(t *testing.T) {
+	s := newSite(t, func(c call) int { c.set("Tenure-Migrations", "migration%202%20differs"); return 0 })
+	s.start("a").expect("/notes/x", 204)
+	eventually(t, "the status lists the tenant", func() bool { return s.hasProblem("migration", "migration 2 differs") })
+}

@@ -61,7 +61,8 @@ func TestOnlyHeartbeatsSkipTheGate(t *testing.T) {
 func TestStalledClientDoesNotBlockTheClose(t *testing.T) {
 	t.Parallel()
 	server, client := net.Pipe()
-	socket, failed := &webSocket{Conn: server, frames: framer{started: true}}, make(chan error)
+	socket, failed := newWebSocket(server), make(chan error)
+	socket.frames.started = true
 	go func() { _, err := socket.Write([]byte("\x81\x02hi")); failed <- err }()
 	_, _ = client.Read(make([]byte, 1))
 	if _ = socket.CloseWrite(); <-failed == nil {

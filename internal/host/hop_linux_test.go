@@ -8,6 +8,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 )
@@ -96,6 +97,15 @@ func TestOnlyACleanConnectionIsReused(t *testing.T) {
 		defer server.Close()
 		if next, err := via.connect(t.Context()); err != nil || (next == used) != c.reused {
 			t.Errorf("%s: want reused=%v; error %v", name, c.reused, err)
+		}
+	}
+}
+
+func TestApplicationLearnsOfTLS(t *testing.T) {
+	for target, want := range map[string]string{"https://example.com/": "https", "http://example.com/": ""} {
+		out := new(application).localRequest(httptest.NewRequest(http.MethodGet, target, nil), newTenant("x", nil))
+		if got := out.Header.Get("X-Forwarded-Proto"); got != want {
+			t.Errorf("%s: X-Forwarded-Proto is %q, want %q", target, got, want)
 		}
 	}
 }

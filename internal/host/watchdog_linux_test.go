@@ -59,7 +59,9 @@ func TestTenantThatBlocksApplicationsIsQuarantined(t *testing.T) {
 func TestProbationOutlastsAFrozenApplication(t *testing.T) {
 	longtest.Require(t)
 	s := newSite(t, nil, "--ttl", "4s", "--hello-timeout", "10s", "--no-database") // a probation takes 6 s
-	for _, id := range []string{"first", "second"} {                               // two crashes start the probations
+
+	// Two crashes start the probations.
+	for _, id := range []string{"first", "second"} {
 		r := s.start(id)
 		r.retry("/notes/" + id)
 		r.signalApp(syscall.SIGKILL)
