@@ -122,9 +122,8 @@ export class Cell {
       return durable.then(() => result);
     } catch (error) {
       if (!this.#db.usable) this.fail(error);
-      const rejection = durable.then(() => Promise.reject(error));
       if (mode === "write") this.#awaitReport(error, durable);
-      return rejection;
+      return durable.then(() => Promise.reject(error));
     }
   }
 
@@ -133,7 +132,7 @@ export class Cell {
    * unhandled rejection before the next turn of the event loop, also through async functions.
    */
   #awaitReport(error: unknown, durable: Promise<void>): void {
-    context.getStore()?.handler?.rolledBack(error);
+    context.getStore()?.handler?.rolledBack(error, durable);
     this.reported = durable.catch(() => {}).then(() => nextTurn());
     this.#hold(this.reported);
   }

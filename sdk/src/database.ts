@@ -171,7 +171,12 @@ function refuseAsync(result: unknown, message: string): void {
 /** rehearse migrates an empty database, so that a broken version stops before it takes any tenant. */
 export function rehearse(schema: Schema): void {
   checkScripts(schema);
-  const directory = mkdtempSync(join(tmpdir(), "tenure-rehearsal-"));
+  let directory: string;
+  try {
+    directory = mkdtempSync(join(tmpdir(), "tenure-rehearsal-"));
+  } catch {
+    return new Database(":memory:", schema).close(); // it misses only errors that need WAL mode
+  }
   try {
     const path = join(directory, "empty.db");
     createFile(path);

@@ -1,14 +1,16 @@
 // This file decides whether an exception is the fault of the client, of another tenant or of the app.
 import { CallError, InvalidError } from "./errors.js";
 
+/** A Rollback is pending until its write's promise rejects, and uncaught if the handler then throws its error. */
+type Rollback = { error: unknown; pending: boolean; uncaught: boolean };
+
 /** A Handler is one run of a request's handler, a WebSocket's handler, a method, a job or admit. */
 export class Handler {
   /** calledOut is true once its code has sent an HTTP request to another service. */
   calledOut = false;
   /** inputErrors has the errors with which the request's json and formData have failed. */
   readonly inputErrors = new Set<unknown>();
-  readonly #rollbacks: unknown[] = []; // the errors of its writes that rolled back
-  #uncaught = Infinity; // the index of the one that the handler threw
+  readonly #rollbacks: Rollback[] = [];
   #ended = false;
 
   /** input is the body or the message that the client has sent. */
@@ -17,22 +19,30 @@ export class Handler {
     readonly input?: string | Uint8Array,
   ) {}
 
-  rolledBack(error: unknown): void {
-    if (!this.#ended) this.#rollbacks.push(error);
+  /** rolledBack records a write's error. Its promise rejects after durable has settled. */
+  rolledBack(error: unknown, durable: Promise<void>): void {
+    if (this.#ended) return;
+    const rollback = { error, pending: true, uncaught: false };
+    this.#rollbacks.push(rollback);
+    const deliver = () => (rollback.pending = false);
+    durable.then(deliver, deliver);
   }
 
   threw(error: unknown): void {
-    if (this.#rollbacks.includes(error)) this.#uncaught = this.#rollbacks.indexOf(error);
+    for (const rollback of this.#rollbacks) rollback.uncaught ||= rollback.error === error;
   }
 
   end(): void {
     this.#ended = true;
   }
 
-  /** mark returns a function that reports whether a write before this moment has rolled back uncaught. */
+  /**
+   * mark returns a function that reports whether to withdraw an output of this moment: the handler
+   * could not know yet that a write had rolled back, and has not caught the error since.
+   */
   mark(): () => boolean {
-    const earlier = this.#rollbacks.length;
-    return () => this.#uncaught < earlier;
+    const unknown = this.#rollbacks.filter((rollback) => rollback.pending);
+    return () => unknown.some((rollback) => rollback.uncaught);
   }
 
   /** watchBody records the errors of the request's own parsers, without changing them. */
@@ -73,7 +83,8 @@ export class Handler {
 
   #clientTexts(): string[] {
     const { request, input } = this;
-    const texts = request ? [...new URL(request.url).searchParams.values(), ...request.headers.values()] : [];
+    const values = request ? [...new URL(request.url).searchParams.values(), ...request.headers.values()] : [];
+    const texts = values.filter((value) => /^[{["]/.test(value)); // "10.0.0.1" fails just as "502 Bad Gateway" does
     if (input !== undefined) texts.push(typeof input === "string" ? input : new TextDecoder().decode(input));
     return texts.filter((text) => text || !this.calledOut); // an outside service can send an empty body too
   }

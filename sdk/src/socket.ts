@@ -119,6 +119,6 @@ export class Connection implements Socket {
     const { read } = new TextEncoder().encodeInto(text, new Uint8Array(maxReasonBytes));
     const code = refusal.status === 400 ? 1007 : refusal.status >= 401 && refusal.status < 500 ? 1008 : 1011;
     if (this.#cell.sockets.has(this)) this.logClose(`its handler failed (close code ${code})`);
-    context.exit(() => this.close(code, text.slice(0, read)));
+    this.close(code, text.slice(0, read));
   }
 }

@@ -28,9 +28,13 @@ export function setRunning(name: string): string {
 
 /** startWatchdog serves the running tenant's name on a Unix socket. current returns it inside a callback. */
 export function startWatchdog(path: string, current: () => string): void {
-  createHook({ before: () => void setRunning(current()) }).enable();
-  rmSync(path, { force: true }); // left by the previous process after a reload
-  new Worker(threadCode, { eval: true, workerData: { shared, path }, execArgv: [], env: {} })
-    .on("error", (error) => console.error("the watchdog has failed; a tenant that blocks will not be named", error))
-    .unref();
+  const report = (error: unknown) => console.error("no watchdog runs, so a tenant that blocks is not named", error);
+  try {
+    rmSync(path, { force: true }); // left by the previous process after a reload
+    const worker = new Worker(threadCode, { eval: true, workerData: { shared, path }, execArgv: [], env: {} });
+    worker.on("error", report).unref();
+    createHook({ before: () => void setRunning(current()) }).enable();
+  } catch (error) {
+    report(error); // the permission model can forbid threads
+  }
 }

@@ -59,6 +59,7 @@ it("tells the client's bad JSON from that of an outside service", async (t) => {
     "/form": (request) => request.formData(),
     "/query": async (request) => JSON.parse(new URL(request.url).searchParams.get("q")!),
     "/outside": () => new Response("<secret>").json(),
+    "/gateway": () => new Response("502 Bad Gateway").json(),
     "/stored": async () => JSON.parse("<secret>"),
   };
   class Parsing extends Base {
@@ -74,7 +75,8 @@ it("tells the client's bad JSON from that of an outside service", async (t) => {
     ["/json", undefined, 400, /JSON/],
     ["/text", "<mine>", 400, /<mine>/],
     ["/form", "{}", 400, /form/i],
-    ["/query?q=<mine>", "{}", 400, /<mine>/],
+    ['/query?q={"a":<mine>}', "{}", 400, /<mine>/],
+    ["/gateway?ip=10.0.0.1", "{}", 500, /^internal error\n$/],
     ["/outside", "<mine>", 500, /^internal error\n$/],
     ["/stored", "{}", 400, /^invalid syntax\n$/],
   ];
@@ -93,16 +95,20 @@ it("withdraws what follows a rollback, unless the handler catches it", async (t)
       const write = rollBack(this);
       socket.send("saved");
       const creation = Saving.create(data).catch(() => {});
-      await (data === "caught" ? write.catch(() => {}) : write);
+      try {
+        await write;
+      } catch (error) {
+        socket.send("failed");
+        if (data === "uncaught") throw error;
+      }
       await creation;
-      socket.send("after");
     }
   }
   const { app } = await start(t, Saving);
   const client = await app.connect("a");
   await client.send("caught");
   await client.send("uncaught");
-  assert.deepEqual([client.received, client.closeCode], [["before", "saved", "after", "before"], 1007]);
+  assert.deepEqual([client.received, client.closeCode], [["before", "saved", "failed", "before", "failed"], 1007]);
   assert.equal((await app.fetch("uncaught")).status, 404);
   assert.notEqual((await app.fetch("caught")).status, 404);
 });

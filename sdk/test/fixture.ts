@@ -69,6 +69,7 @@ const router = new Hono<{ Bindings: User }>()
     return new Response(new ReadableStream({ start, cancel: () => console.log("stream cancelled") }));
   })
   .post("/block/:how", async (c) => (await blocks[c.req.param("how")]!(c.env), c.text("ok")))
+  .post("/outside", async (c) => c.json(JSON.parse(await (await fetch(c.req.query("url")!)).text())))
   .post("/url", (c) => c.text(c.req.url))
   .post("/unawaited", (c) => (void c.env.rollBack(), c.text("saved")))
   .post("/unawaited-stream", (c) => {
@@ -99,6 +100,10 @@ const router = new Hono<{ Bindings: User }>()
     return c.text("cancelled");
   })
   .post("/resume", (c) => (setTimeout(c.env.resume), c.text("ok")));
+
+router.onError((error) => {
+  throw error;
+});
 
 class User extends Tenant {
   static migrations = ["CREATE TABLE reminder (text TEXT PRIMARY KEY, sent INTEGER)"];

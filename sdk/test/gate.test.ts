@@ -1,7 +1,9 @@
 // A scripted host withholds its responses to /sync, to show what waits for them.
 import assert from "node:assert/strict";
+import { once } from "node:events";
 import { writeFileSync } from "node:fs";
 import { createServer, type IncomingMessage, request, type ServerResponse } from "node:http";
+import type { AddressInfo } from "node:net";
 import { join } from "node:path";
 import { text } from "node:stream/consumers";
 import { it, type TestContext } from "node:test";
@@ -218,5 +220,15 @@ it("sends a history that is longer than the limit, and then closes", async (t) =
   await delay(300); // without backpressure, the SDK would disconnect the client meanwhile
   client.ws.resume();
   assert.deepEqual([await until(() => client.closeCode), client.received.length], [1000, 64]);
+  bench.passed = true;
+});
+
+it("keeps the bad JSON of an outside service from the client", async (t) => {
+  const { bench, send } = await start(t);
+  const outside = createServer((_, res) => res.end("<secret>")).listen(0, "127.0.0.1");
+  t.after(() => outside.close().closeAllConnections());
+  await once(outside, "listening");
+  const response = await send("POST", `/a/outside?url=http://127.0.0.1:${(outside.address() as AddressInfo).port}`);
+  assert.deepEqual([response.statusCode, await text(response)], [500, "internal error\n"]);
   bench.passed = true;
 });
