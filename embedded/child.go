@@ -14,6 +14,7 @@ import (
 	"example.com/tenure/client"
 	"example.com/tenure/internal/logqueue"
 	"example.com/tenure/internal/owners"
+	"example.com/tenure/internal/wire"
 	"example.com/tenure/node"
 )
 
@@ -79,7 +80,7 @@ func (c *Child) Open(ctx context.Context) (*Replica, error) {
 	if err != nil {
 		return nil, err
 	}
-	cluster, err := client.Dial(client.Config{Addrs: nodeAddrs(at.Addr, c.cfg.Node), TLS: c.cfg.Node.TLS, Network: c.cfg.Node.Network})
+	cluster, err := client.Dial(client.Config{Addrs: nodeAddrs(at.Addrs, c.cfg.Node), TLS: c.cfg.Node.TLS, Network: c.cfg.Node.Network})
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("connect to the node's process: %w", err), p.Close())
 	}
@@ -88,14 +89,18 @@ func (c *Child) Open(ctx context.Context) (*Replica, error) {
 	return newReplica(n, cluster, c.cfg.Holder)
 }
 
-// nodeAddrs returns own, followed by the other addresses that cfg names.
-func nodeAddrs(own string, cfg node.Config) []string {
-	others := strings.Split(cfg.Join, ",")
+// nodeAddrs returns the valid addresses of known and of cfg, once each and in that order.
+func nodeAddrs(known []string, cfg node.Config) (addrs []string) {
+	candidates := slices.Concat(known, strings.Split(cfg.Join, ","))
 	for _, peer := range cfg.Peers {
-		others = append(others, peer.Addr)
+		candidates = append(candidates, peer.Addr)
 	}
-	others = slices.DeleteFunc(others, func(addr string) bool { return addr == "" || addr == own })
-	return append([]string{own}, others...)
+	for _, addr := range candidates {
+		if wire.ValidateAddr("addrs", addr, true) == nil && !slices.Contains(addrs, addr) {
+			addrs = append(addrs, addr)
+		}
+	}
+	return addrs
 }
 
 // A remote is the parent's side of a node that runs in a child.

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"example.com/tenure"
 	"example.com/tenure/auth"
 	"example.com/tenure/client"
 	"example.com/tenure/internal/longtest"
@@ -34,7 +35,7 @@ func startAll(t *testing.T, all []setup) []*program {
 	return programs
 }
 
-func held(t *testing.T, s setup, key string) bool {
+func record(t *testing.T, s setup, key string) tenure.Record {
 	t.Helper()
 	var addrs []string
 	for _, peer := range s.Peers {
@@ -49,7 +50,7 @@ func held(t *testing.T, s setup, key string) bool {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return view.Record.Held
+	return view.Record
 }
 
 // awaitVoters waits until every node is ready, so that any one of them may stop.
@@ -82,7 +83,7 @@ func TestExitOfTheChildReleasesNothing(t *testing.T) {
 	second.await("cannot prove that the previous process exited")
 	second.do("acquire other")
 	time.Sleep(time.Second) // a release by either of lastwill's proofs would arrive by now
-	if !held(t, all[0], "k") {
+	if !record(t, all[0], "k").Held {
 		t.Fatal("the lease was released while its gate was open")
 	}
 	first.do("check k")
@@ -134,7 +135,7 @@ func TestProgramsStopTogether(t *testing.T) {
 	programs := startAll(t, all)
 	for i, p := range programs {
 		p.do(fmt.Sprint("acquire k", i))
-		eventually(t, "the node is present", func() bool { return held(t, all[0], presencePrefix+all[0].Peers[i].ID) })
+		eventually(t, "the node is present", func() bool { return record(t, all[0], presencePrefix+all[0].Peers[i].ID).Held })
 	}
 	awaitVoters(t, all[0])
 	for _, p := range programs {
@@ -143,6 +144,21 @@ func TestProgramsStopTogether(t *testing.T) {
 	for _, p := range programs {
 		p.succeed("closed")
 	}
+}
+
+func TestRestartedNodeTakesItsPresenceOver(t *testing.T) {
+	t.Parallel()
+	s := setups(t, 1, setup{TTL: longTTL})[0]
+	key := presencePrefix + "r1"
+	first := s.start(t)
+	eventually(t, "the node is present", func() bool { return record(t, s, key).Held })
+	before := record(t, s, key).Owner
+	first.killAll()
+	s.start(t)
+	eventually(t, "the new node is present", func() bool {
+		now := record(t, s, key)
+		return now.Held && now.Owner != before
+	})
 }
 
 func TestParentSeesWhyTheNodeStopped(t *testing.T) {

@@ -3,8 +3,10 @@ package embedded
 import (
 	"context"
 	"errors"
+	"sync"
 	"time"
 
+	"example.com/tenure"
 	"example.com/tenure/holder"
 	"example.com/tenure/internal/logqueue"
 	"example.com/tenure/lock"
@@ -15,7 +17,7 @@ const (
 	// presencePrefix and a node's ID make the key that the node holds until its replica
 	// has released its leases.
 	presencePrefix = "embedded-node/"
-	// leaveTimeout limits the release of that key, which fails without a majority.
+	// leaveTimeout is how long a node that nobody needs waits for the release of that key.
 	leaveTimeout = 2 * time.Second
 	stopPoll     = 20 * time.Millisecond
 )
@@ -26,7 +28,8 @@ type member struct {
 	log      *logqueue.Logger
 	ttl      time.Duration
 	presence *holder.Holder // separate, so that the program's holder has only its own keys
-	left     chan struct{}  // closed when the presence key is no longer campaigned for
+	leave    context.CancelFunc
+	left     chan struct{} // closed when the presence key is no longer campaigned for
 }
 
 func openMember(ctx context.Context, cfg Config) (*member, error) {
@@ -41,31 +44,41 @@ func openMember(ctx context.Context, cfg Config) (*member, error) {
 	if err != nil {
 		return nil, errors.Join(err, m.Node.Close())
 	}
-	go m.stayPresent(presencePrefix + cfg.Node.ID)
+	var staying context.Context
+	staying, m.leave = context.WithCancel(context.Background())
+	go m.stayPresent(staying, presencePrefix+cfg.Node.ID)
 	return m, nil
 }
 
-// stayPresent holds the key until the presence holder or the node is closed.
-func (m *member) stayPresent(key string) {
+// stayPresent holds the key until the presence holder or the node is closed. A killed
+// predecessor may still hold it, and would count as present for a TTL. The key protects no
+// data, so it is released without a proof of that process's exit.
+func (m *member) stayPresent(ctx context.Context, key string) {
 	defer close(m.left)
-	err := lock.New(m.presence).Campaign(context.Background(), key, func(ctx context.Context) error {
+	view, err := m.Get(ctx, key)
+	if old := view.Record; err == nil && old.Held {
+		m.Release(ctx, tenure.ReleaseRequest{Owner: old.Owner, Endings: []tenure.Ending{{Key: key, Epoch: old.Epoch}}})
+	}
+	err = lock.New(m.presence).Campaign(ctx, key, func(ctx context.Context) error {
 		<-ctx.Done()
 		return ctx.Err()
 	})
-	if m.Err() == nil && !errors.Is(err, holder.ErrClosed) {
+	if ctx.Err() == nil && m.Err() == nil && !errors.Is(err, holder.ErrClosed) {
 		m.log.Warn("cannot announce this node; other replicas will not wait for it when they close", "error", err)
 	}
 }
 
 // Close releases the presence key, waits while the node is needed, and closes it.
 func (m *member) Close() error {
-	ctx, cancel := context.WithTimeout(context.Background(), leaveTimeout)
+	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	err := m.presence.Close(ctx)
+	var releasing sync.WaitGroup
+	releasing.Go(func() { _ = m.presence.Close(ctx) }) // otherwise the key expires
+	m.awaitOthers()
+	defer time.AfterFunc(leaveTimeout, cancel).Stop()
+	releasing.Wait()
+	m.leave()
 	<-m.left
-	if err == nil { // otherwise there is no majority left to preserve
-		m.awaitOthers()
-	}
 	return m.Node.Close()
 }
 
@@ -80,29 +93,31 @@ func (m *member) awaitOthers() {
 	}
 }
 
-// needed reports whether other replicas are still present, and lack a majority of their
-// own. It reads the local state, which first has to show this node's own release. Of two
-// nodes that close together, the one whose release is later therefore sees both.
+// needed reports whether other replicas are still present, and may lack a majority of their
+// own. It reads the local state, and trusts that count only once the state shows this node's
+// own release. Of two nodes that close together, the later one therefore sees both releases.
 func (m *member) needed() bool {
 	status := m.Status()
+	released := !m.isPresent(status.ID)
 	var voters, present, presentVoters int
 	for _, peer := range status.Members {
 		if peer.Voter {
 			voters++
 		}
-		key := m.Owner(presencePrefix + peer.ID)
-		held := key.Held && !key.Expired
-		switch {
-		case peer.ID == status.ID && !peer.Voter:
+		if peer.ID == status.ID && !peer.Voter {
 			return false
-		case peer.ID == status.ID && held && key.Owner == m.presence.Owner():
-			return true
-		case peer.ID != status.ID && held && (peer.Reachable || peer.Unprobed):
+		}
+		if peer.ID != status.ID && (peer.Reachable || peer.Unprobed) && m.isPresent(peer.ID) {
 			present++
 			if peer.Voter {
 				presentVoters++
 			}
 		}
 	}
-	return present > 0 && presentVoters <= voters/2
+	return present > 0 && (!released || presentVoters <= voters/2)
+}
+
+func (m *member) isPresent(id string) bool {
+	key := m.Owner(presencePrefix + id)
+	return key.Held && !key.Expired
 }

@@ -27,8 +27,8 @@ type logLine struct {
 
 // A location is where the child's node listens and keeps its data.
 type location struct {
-	Addr string
-	Dir  string // absolute, or empty without Config.Dir
+	Addrs []string // the node's own, and then those of the members that it knows
+	Dir   string   // absolute, or empty without Config.Dir
 }
 
 // A stopped is the child's last message.

@@ -13,12 +13,15 @@ import (
 
 	"example.com/tenure/internal/logqueue"
 	"example.com/tenure/internal/owners"
-	"example.com/tenure/node"
 )
 
-// exitTimeout is how long a child may take to exit, in addition to the TTL for which
-// it may wait for other replicas. It is then killed.
-const exitTimeout = 10 * time.Second
+const (
+	// stopTimeout is how long a child may take to close the node, in addition to the TTL for
+	// which it may wait for other replicas. It is then killed.
+	stopTimeout = 10 * time.Second
+	// exitTimeout is how long the child may then take to exit. A hung disk can prevent that.
+	exitTimeout = 5 * time.Second
+)
 
 // A process is the child that runs the node, as its parent sees it. The parent reads
 // messages from one pipe, and closes another to stop the child.
@@ -28,8 +31,9 @@ type process struct {
 	ttl    time.Duration
 	stop   *os.File
 	opened chan location
-	exited chan struct{}
-	result stopped // valid once exited is closed
+	done   chan struct{} // closed when the node has stopped
+	result stopped       // valid once done is closed
+	exited chan struct{} // closed later, or never if a thread of the child hangs in the kernel
 }
 
 func startProcess(c command, log *logqueue.Logger, ttl time.Duration) (*process, error) {
@@ -51,7 +55,7 @@ func startProcess(c command, log *logqueue.Logger, ttl time.Duration) (*process,
 	cmd.Stderr = os.Stderr // for a panic
 	cmd.ExtraFiles = []*os.File{childStop, childMessages}
 
-	p := &process{cmd: cmd, log: log, ttl: ttl, stop: stop, opened: make(chan location, 1), exited: make(chan struct{})}
+	p := &process{cmd: cmd, log: log, ttl: ttl, stop: stop, opened: make(chan location, 1), done: make(chan struct{}), exited: make(chan struct{})}
 	started := make(chan error)
 	go func() {
 		// The kernel kills the child when the thread that started it exits.
@@ -75,7 +79,7 @@ func (p *process) supervise(messages *os.File) {
 	defer messages.Close()
 	decoder := json.NewDecoder(messages)
 	decoder.UseNumber()
-	for p.result.Cause == nil {
+	for {
 		var m message
 		if decoder.Decode(&m) != nil {
 			break
@@ -87,14 +91,15 @@ func (p *process) supervise(messages *os.File) {
 			p.opened <- *m.Opened
 		case m.Stopped != nil:
 			p.result = *m.Stopped
+			close(p.done)
+			_ = p.cmd.Wait() // the message has the cause
+			return
 		}
 	}
-	err := p.cmd.Wait()
-	if p.result.Cause == nil {
-		err = cmp.Or(err, errors.New("exit status 0"))
-		p.result.Cause = describe(fmt.Errorf("the node's process %d exited: %w", p.cmd.Process.Pid, err))
-		p.log.Error("the node's process exited unexpectedly", "error", err)
-	}
+	err := cmp.Or(p.cmd.Wait(), errors.New("exit status 0"))
+	p.log.Error("the node's process exited unexpectedly", "error", err)
+	p.result.Cause = describe(fmt.Errorf("the node's process %d exited: %w", p.cmd.Process.Pid, err))
+	close(p.done)
 }
 
 // awaitOpen waits until the child has opened the node. After an error, the child has exited.
@@ -102,7 +107,7 @@ func (p *process) awaitOpen(ctx context.Context) (location, error) {
 	select {
 	case at := <-p.opened:
 		return at, nil
-	case <-p.exited:
+	case <-p.done:
 		return location{}, errors.Join(p.Err(), p.Close())
 	case <-ctx.Done():
 		_ = p.cmd.Process.Kill() // it fails only if the child has exited
@@ -110,13 +115,13 @@ func (p *process) awaitOpen(ctx context.Context) (location, error) {
 	}
 }
 
-// Done is closed when the child has exited.
-func (p *process) Done() <-chan struct{} { return p.exited }
+// Done is closed when the node has stopped or the child has exited.
+func (p *process) Done() <-chan struct{} { return p.done }
 
-// Err returns why the child has exited, or nil.
+// Err returns why Done is closed, or nil.
 func (p *process) Err() error {
 	select {
-	case <-p.exited:
+	case <-p.done:
 		return p.result.Cause
 	default:
 		return nil
@@ -127,18 +132,21 @@ func (p *process) Err() error {
 func (p *process) Close() error {
 	defer p.log.Flush(time.Second)
 	_ = p.stop.Close() // nothing was written
-	limit := p.ttl + exitTimeout
+	var err error
+	select {
+	case <-p.done:
+		if p.result.CloseErr != nil {
+			err = p.result.CloseErr
+		}
+	case <-time.After(p.ttl + stopTimeout):
+		_ = p.cmd.Process.Kill() // it fails only if the child has exited
+		err = fmt.Errorf("close the node: it did not stop within %v, so its process was killed", p.ttl+stopTimeout)
+	}
 	select {
 	case <-p.exited:
-	case <-time.After(limit):
-		_ = p.cmd.Process.Kill() // it fails only if the child has exited
-		<-p.exited
-		if !errors.Is(p.result.Cause, node.ErrClosed) {
-			return fmt.Errorf("close the node: its process did not exit within %v, and was killed", limit)
-		}
+		return err
+	case <-time.After(exitTimeout):
+		_ = p.cmd.Process.Kill()
+		return errors.Join(err, fmt.Errorf("close the node: its process %d does not exit; its disk may hang", p.cmd.Process.Pid))
 	}
-	if p.result.CloseErr != nil {
-		return p.result.CloseErr
-	}
-	return nil
 }

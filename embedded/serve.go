@@ -62,7 +62,10 @@ func openForParent(config func() (Config, error), out *outbox) (*member, error) 
 	if err != nil {
 		return nil, err
 	}
-	at.Addr = m.Addr()
+	at.Addrs = []string{m.Addr()}
+	for _, peer := range m.Status().Members {
+		at.Addrs = append(at.Addrs, peer.Addr)
+	}
 	out.send(message{Opened: &at})
 	return m, nil
 }
