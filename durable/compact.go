@@ -100,7 +100,7 @@ func (c *compaction) createHolder(ctx context.Context) error {
 	if len(page.Views) > 0 && page.Views[0].Record.Key == c.fleet.DemandMark() {
 		c.option = holder.Unrecorded
 	}
-	c.holder, err = holder.New(holder.Config{Store: c.cluster, Replica: "tenure-compact", TTL: compactionTTL})
+	c.holder, err = holder.New(holder.Config{Store: c.cluster, Replica: "tenure-compact", TTL: compactionTTL, DisableLifeline: true})
 	return err
 }
 

@@ -62,7 +62,7 @@ func (r *Replica) Serve(ctx context.Context, handler http.Handler) error {
 
 	running, cancel := r.during(ctx)
 	defer cancel()
-	sweeps := sweeper{r.store, r.name + "/sweep", holder.Config{Store: r.cluster, Replica: r.options.ID, TTL: r.options.TTL, Logger: logqueue.New(r.partLog)}}
+	sweeps := sweeper{r.store, r.name + "/sweep", holder.Config{Store: r.cluster, Replica: r.options.ID, TTL: r.options.TTL, Logger: logqueue.New(r.partLog), DisableLifeline: true}}
 	r.background.Go(func() { sweeps.run(running) })
 	<-running.Done()
 	cause := context.Cause(r.alive)
