@@ -43,8 +43,9 @@ func (s *Store) Compact(ctx context.Context, cluster Cluster) error {
 	defer c.closeHolder(ctx)
 	var failed failures
 	for keyErr, err := range inParallel(ctx, compactingKeys, s.keyIDs(ctx), c.compactIfDue) {
-		if errors.As(keyErr, new(clusterError)) {
-			err = keyErr
+		var cause clusterError
+		if errors.As(keyErr, &cause) {
+			err = cause
 		}
 		if err != nil {
 			return fmt.Errorf("durable: compact: %w", err)
