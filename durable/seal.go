@@ -66,10 +66,13 @@ func (z *Sealed) seal(ctx context.Context) error {
 // Restore is [Store.Restore] for the whole log in from. It changes nothing if the lease's
 // gate has closed, or if a later owner has opened the key.
 func (z *Sealed) Restore(ctx context.Context, from *Store) (KeyInfo, error) {
-	return z.restore(ctx, func(r *restoration) error { return r.readFrom(ctx, from, 0) })
+	return z.restore(ctx, func(r *restoration) error {
+		r.gated = true
+		return r.readFrom(ctx, from, 0)
+	})
 }
 
-// RestoreAt is [Sealed.Restore] for a state from the key's own history.
+// RestoreAt is [Store.RestoreAt]. It changes nothing if a later owner has opened the key.
 func (z *Sealed) RestoreAt(ctx context.Context, at Point) (KeyInfo, error) {
 	return z.restore(ctx, func(r *restoration) error { return r.readPast(ctx, at) })
 }
@@ -79,7 +82,7 @@ func (z *Sealed) restore(ctx context.Context, read func(*restoration) error) (Ke
 	if z.used {
 		return KeyInfo{}, opError("restore", key, sealedError(z.lease.Epoch(), z.head.seal))
 	}
-	r := &restoration{claim: z.claim, lease: z.lease, source: newSpool(0), gated: true}
+	r := &restoration{claim: z.claim, lease: z.lease, source: newSpool(0)}
 	defer r.source.close()
 	info, err := r.load(read)
 	if err == nil {

@@ -177,11 +177,31 @@ func (m *manyCall) announce(ctx context.Context, r *tenantResult, lease *holder.
 		return err
 	}
 	// As a writer checks the seal after its write: the lock's next holder now finds the record.
-	if err := m.lock.AssertHeld(); err != nil {
+	if err := m.confirmLock(ctx); err != nil {
 		return fmt.Errorf("another command may have taken over: %w", err)
 	}
 	r.Undo = c.Before
 	return m.fleet.wakeLater(ctx, r.Key, lease)
+}
+
+// confirmLock waits for a renewal if the lock's gate has closed. A lease resumes only if nobody
+// else has held it.
+func (m *manyCall) confirmLock(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, m.fleet.timeout)
+	defer cancel()
+	for {
+		err := m.lock.AssertHeld()
+		if err == nil {
+			return nil
+		}
+		select {
+		case <-time.After(tenure.MinTTL):
+		case <-m.lock.Done():
+			return err
+		case <-ctx.Done():
+			return err
+		}
+	}
 }
 
 // newestPoint returns a tenant's last whole state.
