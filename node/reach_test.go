@@ -182,7 +182,7 @@ func TestUnreachableNodeLeadsOnlyAsLastResort(t *testing.T) {
 			s.bootstrap("n5", "n1", "n2", "n3", "n4")
 			s.block("n2>n1 n3>n1 n4>n1") // n1 stays current, and is the first in turn after n5
 			time.Sleep(5 * time.Second)
-			s.kill("n5")
+			s.hosts["n5"].Die() // closing it too would take longer than the election
 			for range 300 {
 				time.Sleep(10 * time.Millisecond)
 				if id, _ := s.leader(); id == "n1" {
@@ -197,8 +197,12 @@ func TestUnreachableNodeLeadsOnlyAsLastResort(t *testing.T) {
 		s.block("n2>n1 n3>n1 n4>n1")
 		heal := s.block("n2-n3 n2-n4 n3-n4")
 		time.Sleep(5 * time.Second)
-		s.kill("n5")
+		s.hosts["n5"].Die()
+		died := time.Now()
 		s.grants("n1")
+		if took := time.Since(died); took < 2*time.Second {
+			s.Errorf("n1 was elected after %v, before the others had five election timeouts", took)
+		}
 		_, before := s.leader()
 		time.Sleep(15 * time.Second)
 		if id, term := s.leader(); id != "n1" || term != before {
