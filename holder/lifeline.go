@@ -19,6 +19,9 @@ const (
 	// goroutines are stranded in a run queue or nodes do not respond.
 	mostLines = 32
 
+	// patientTicks is how many ticks a line gets to connect or to renew before another one starts.
+	patientTicks = 8
+
 	shortestTick = 10 * time.Millisecond
 	longestTick  = 50 * time.Millisecond
 )
@@ -50,10 +53,13 @@ type lifeline struct {
 	current atomic.Pointer[route.Line] // the newest line, which replaces the others
 	cursor  atomic.Pointer[Lease]      // where the next scan continues; nil at the start
 
+	waiting atomic.Int64 // lines that wait for a tick
+	stalled atomic.Int64 // ticks since a line made progress
+
 	// These are times on the holder's clock.
 	quietUntil  atomic.Int64 // when the watchdog fires
 	activeUntil atomic.Int64 // a TTL after the latest long delay, while the store reconnects
-	dialAfter   atomic.Int64 // when another line starts, unless one makes progress
+	dialAfter   atomic.Int64 // the earliest start of another line
 }
 
 func newLifeline(h *Holder, dialer dialer) *lifeline {
@@ -116,7 +122,8 @@ func (f *lifeline) tick() {
 		}
 		return
 	}
-	if f.active() && h.clock.Now() >= time.Duration(f.dialAfter.Load()) && len(f.overdue(1)) > 0 {
+	f.stalled.Add(1)
+	if f.needsLine() {
 		select {
 		case f.slots <- struct{}{}:
 			f.runLine()
@@ -132,6 +139,20 @@ func (f *lifeline) tick() {
 	h.measure()
 }
 
+// needsLine reports whether to start another line. Patience is counted in ticks as well as in
+// time: on an overloaded host, new lines would otherwise take all ticks from the older ones.
+func (f *lifeline) needsLine() bool {
+	h := f.holder
+	switch {
+	case !f.active(), h.clock.Now() < time.Duration(f.dialAfter.Load()):
+		return false
+	case f.waiting.Load() > 0 && f.stalled.Load() <= patientTicks:
+		return false
+	}
+	// With such a delay no ordinary renewal can succeed, so the line connects ahead of need.
+	return f.delay() > h.cadence.period/2 || len(f.overdue(1)) > 0
+}
+
 func (f *lifeline) needed() bool {
 	select {
 	case <-f.holder.life.Done():
@@ -143,6 +164,8 @@ func (f *lifeline) needed() bool {
 
 // wait waits for the next tick. It fails once the watchdog is quiet again.
 func (f *lifeline) wait() error {
+	f.waiting.Add(1)
+	defer f.waiting.Add(-1)
 	select {
 	case <-f.ticks:
 		return nil
@@ -155,7 +178,8 @@ func (f *lifeline) wait() error {
 
 // progress delays the next line. It also limits how often the lifeline dials.
 func (f *lifeline) progress() {
-	f.dialAfter.Store(int64(f.holder.clock.Now() + 8*f.interval()))
+	f.stalled.Store(0)
+	f.dialAfter.Store(int64(f.holder.clock.Now() + patientTicks*f.interval()))
 }
 
 // runLine renews over a new line, until that fails or a newer one is open.

@@ -202,8 +202,8 @@ func TestLifelineLimitsItsDials(t *testing.T) {
 	withLifeline(t, func(t *testing.T, s *starvedStore, l *Lease) {
 		s.dial = func(int64) error { return errors.New("refused") }
 		s.starve(true)
-		time.Sleep(time.Minute)
-		if dials := s.dials.Load(); dials < 10 || dials > 15 { // in the 5.7 s before the fence
+		time.Sleep(usable)
+		if dials := s.dials.Load(); dials < 15 || dials > 21 { // one per 400 ms, after the first second
 			t.Errorf("%d dials", dials)
 		}
 	})

@@ -73,7 +73,7 @@ func begin(t *testing.T, host string, r replica) *trial {
 	t.Helper()
 	r.Dir = t.TempDir()
 	r.Goroutines = *goroutines
-	r.Compute = *compute
+	r.Compute = *compute && !r.Churn // churn at full speed would use up the memory
 	r.Busy = cmp.Or(r.Busy, *busy)
 	for i := range 3 {
 		r.Peers = append(r.Peers, node.Peer{ID: fmt.Sprint("n", i), Addr: strings.Replace(freeport.For(t), "127.0.0.1", host, 1)})
@@ -175,6 +175,15 @@ func TestManyLeasesAtNamedNodes(t *testing.T) {
 	longtest.Require(t)
 	t.Parallel()
 	if _, err := begin(t, "localhost", replica{Role: asClient, Leases: 10_000}).end(); err != nil {
+		t.Error(err)
+	}
+}
+
+// Other timers compete with the lifeline's, and the garbage collector interrupts it.
+func TestBusyHolderWithGarbageAndTimers(t *testing.T) {
+	longtest.Require(t)
+	t.Parallel()
+	if _, err := begin(t, "127.0.0.1", replica{Role: asLeader, TLS: true, Churn: true}).end(); err != nil {
 		t.Error(err)
 	}
 }

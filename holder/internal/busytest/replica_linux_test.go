@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -45,6 +46,7 @@ type replica struct {
 	Leases          int
 	Goroutines      int // per processor
 	Compute         bool
+	Churn           bool // the goroutines also allocate and start timers
 	Busy            time.Duration
 	DisableLifeline bool
 }
@@ -161,6 +163,10 @@ func (r replica) work(leases []*holder.Lease) error {
 				if err := leases[turn.Add(1)%uint64(len(leases))].AssertHeld(); err != nil {
 					first := err // only this copy escapes to the heap
 					closed.CompareAndSwap(nil, &first)
+				}
+				if r.Churn {
+					garbage := make([]*byte, 32<<10)
+					time.AfterFunc(rand.N(time.Second), func() { runtime.KeepAlive(garbage) })
 				}
 				if !r.Compute {
 					occupyProcessor()
