@@ -96,7 +96,7 @@ func (f *lifeline) measured() {
 }
 
 func (f *lifeline) postpone() {
-	patience := min(2*lookout, f.holder.cadence.period)
+	patience := min(3*lookout, f.holder.cadence.period)
 	f.quietUntil.Store(int64(f.holder.clock.Now() + patience))
 	f.watchdog.Postpone(patience)
 }
@@ -216,7 +216,9 @@ func (f *lifeline) overdue(limit int) (batch []*Lease) {
 	}
 	now := h.clock.Now()
 	for n := 0; l != nil && n < mostScanned && len(batch) < limit; n++ {
-		if fence := l.gate.until(now); now < fence && fence-now < h.cadence.usable-h.cadence.period {
+		fence := l.gate.until(now)
+		due := now < fence && fence-now < h.cadence.usable-h.cadence.period
+		if due && !l.gate.untried.Load() { // the keeper may be too starved to release an unused lease
 			batch = append(batch, l)
 		}
 		l = l.listing.next.Load()

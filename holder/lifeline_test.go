@@ -168,6 +168,28 @@ func TestLifelineStartsAfterAnIdleTime(t *testing.T) {
 	})
 }
 
+func TestLifelineSkipsAResumedLeaseUntilItIsUsed(t *testing.T) {
+	withLifeline(t, func(t *testing.T, s *starvedStore, l *Lease) {
+		s.starved.Store(true)
+		time.Sleep(usable)
+		s.starved.Store(false)
+		for l.Remaining() == 0 {
+			time.Sleep(time.Millisecond)
+		}
+		s.starve(true)
+		time.Sleep(usable / 2)
+		if sent := s.renewals.Load(); sent != 0 {
+			t.Errorf("%d renewals of an unused lease", sent)
+		}
+		for range 2 {
+			if err := l.AssertHeld(); err != nil {
+				t.Error(err)
+			}
+			time.Sleep(DefaultTTL)
+		}
+	})
+}
+
 func TestLifelineIgnoresAnOutage(t *testing.T) {
 	withLifeline(t, func(t *testing.T, s *starvedStore, l *Lease) {
 		s.starved.Store(true)
@@ -203,7 +225,7 @@ func TestLifelineLimitsItsDials(t *testing.T) {
 		s.dial = func(int64) error { return errors.New("refused") }
 		s.starve(true)
 		time.Sleep(usable)
-		if dials := s.dials.Load(); dials < 15 || dials > 21 { // one per 400 ms, after the first second
+		if dials := s.dials.Load(); dials < 15 || dials > 21 { // one per 400 ms, once the watchdog has fired
 			t.Errorf("%d dials", dials)
 		}
 	})

@@ -7,8 +7,8 @@ import (
 )
 
 // probeInterval is the least time between two of the keeper's measurements of the scheduler.
-// It is below lookout, so that an idle keeper measures each time it wakes.
-const probeInterval = lookout * 4 / 5
+// An idle keeper measures every second time it wakes, which is once per second.
+const probeInterval = lookout * 9 / 5
 
 // starvation is what the keeper has measured and logged. The holder's lock guards it.
 type starvation struct {
