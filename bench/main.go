@@ -23,6 +23,7 @@ import (
 	"time"
 
 	"example.com/tenure/bench/cluster"
+	"example.com/tenure/bench/internal/busy"
 	"example.com/tenure/bench/internal/replica"
 	"example.com/tenure/bench/report"
 	"example.com/tenure/bench/workload"
@@ -33,6 +34,10 @@ func main() {
 	if len(os.Args) == 3 && os.Args[1] == cluster.ServeVerb {
 		signal.Ignore(os.Interrupt) // the client ends its servers
 		exitOn(cluster.Serve(os.Args[2]))
+		return
+	}
+	if len(os.Args) == 3 && os.Args[1] == busy.Subcommand {
+		exitOn(busy.Serve(os.Args[2]))
 		return
 	}
 	if len(os.Args) == 3 && os.Args[1] == replica.Subcommand {

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"example.com/tenure/bench/cluster"
+	"example.com/tenure/bench/internal/busy"
 	"example.com/tenure/bench/internal/replica"
 	"example.com/tenure/bench/report"
 )
@@ -16,6 +17,10 @@ import (
 func TestMain(m *testing.M) {
 	if len(os.Args) == 3 && os.Args[1] == cluster.ServeVerb {
 		exitOn(cluster.Serve(os.Args[2]))
+		return
+	}
+	if len(os.Args) == 3 && os.Args[1] == busy.Subcommand {
+		exitOn(busy.Serve(os.Args[2]))
 		return
 	}
 	if len(os.Args) == 3 && os.Args[1] == replica.Subcommand {

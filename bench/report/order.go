@@ -3,7 +3,7 @@ package report
 import "strings"
 
 // workloads is the order in which results are shown.
-var workloads = []string{"service", "stores", "overload", "alarms", "cycle", "gate", "renew", "failover", "handover", "expiry", "fleet",
+var workloads = []string{"service", "stores", "overload", "alarms", "cycle", "gate", "renew", "failover", "busy", "handover", "expiry", "fleet",
 	"request", "demand", "drain", "scale-3", "scale-100", "failover-memory", "listing", "memory", "start", "snapshot", "watches", "stability"}
 
 // rank orders results by workload.
@@ -52,4 +52,6 @@ func (g *group) ratio(r Result) float64 {
 }
 
 // moreIsBetter says whether a higher value of this unit is the better one.
-func moreIsBetter(unit string) bool { return unit == "1/s" || unit == "leases" || unit == "times" }
+func moreIsBetter(unit string) bool {
+	return unit == "1/s" || unit == "leases" || unit == "times" || unit == "goroutines"
+}

@@ -13,7 +13,7 @@ const HowToRead = `How to read it: a line is what was measured of one system, th
 rounds with the least and the greatest of them. The systems take turns in each
 round, so a ratio (the median against etcd's) is worth more than a figure by
 itself, which moves with whatever else runs on the machine. Where the unit is
-1/s or leases more is better, everywhere else less is. etcd is its
+1/s, leases or goroutines more is better, everywhere else less is. etcd is its
 concurrency.Mutex on one shared session; etcd-own-lease gives each acquire a
 lease of its own, which is what an acquire of tenure is. redis is a single server
 that syncs each command: a reference for speed, it is not replicated.

@@ -38,12 +38,13 @@ type Sizes struct {
 	Doubled time.Duration // for which each doubling of them is held; 0 is not to double
 	Trials  int           // of what is done once at a time
 	Gate    time.Duration // of one round of the gate
+	Busiest int           // the most computing goroutines that are tried
 }
 
 // Full is what is measured for the record: about an hour.
 func Full() Sizes {
 	return Sizes{Rounds: 5, Cycle: 2 * time.Second, Workers: []int{1, 64, 256}, Leases: 100_000, Million: 1_000_000, Holders: 100,
-		Window: 10 * time.Second, Hold: 5 * time.Minute, Doubled: 30 * time.Second, Trials: 10, Gate: 200 * time.Millisecond}
+		Window: 10 * time.Second, Hold: 5 * time.Minute, Doubled: 30 * time.Second, Trials: 10, Gate: 200 * time.Millisecond, Busiest: 2048}
 }
 
 // Quick is the cycles and the gate in less than five minutes.
@@ -56,7 +57,7 @@ func Quick() Sizes {
 // Tiny is enough to see that everything works.
 func Tiny() Sizes {
 	return Sizes{Rounds: 1, Cycle: 100 * time.Millisecond, Workers: []int{1, 4}, Leases: 300, Million: 2000, Holders: 4,
-		Window: 500 * time.Millisecond, Hold: 4 * time.Second, Trials: 1, Gate: 5 * time.Millisecond}
+		Window: 500 * time.Millisecond, Hold: 4 * time.Second, Trials: 1, Gate: 5 * time.Millisecond, Busiest: 2}
 }
 
 // A Workload is one thing that is measured.
@@ -73,6 +74,7 @@ var All = []Workload{
 	{"handover", false, (*Bench).handover},
 	{"failover", false, (*Bench).failover},
 	{"death", false, (*Bench).death},
+	{"busy", false, (*Bench).busy},
 	{"stability", false, (*Bench).stability},
 	{"expiry", false, (*Bench).expiry},
 	{"fleet", false, (*Bench).fleet},
