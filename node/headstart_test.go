@@ -118,6 +118,21 @@ func TestOrdinaryFailoverGivesNoHeadStart(t *testing.T) {
 	}
 }
 
+func TestSlowElectionGivesNoHeadStart(t *testing.T) {
+	onSite(t, "election timeout of 3 s", func(s *site) {
+		s.change = func(_ string, cfg *node.Config) { cfg.ElectionTimeout = 3 * time.Second }
+		s.bootstrap(threeNodes...)
+		_, err := acquire(s.Context(), s.nodes["n3"], "k", "dead", "1", 2*time.Second, 0)
+		s.must(err)
+		time.Sleep(3 * time.Second)
+		heal := s.block("n1-n2 n1-n3 n2-n3")
+		time.Sleep(4 * time.Second)
+		heal()
+		_, err = acquire(within(s.T, time.Minute), s.nodes["n3"], "k", "next", "1", time.Minute, 0)
+		s.must(err)
+	})
+}
+
 func TestHeadStartIsReportedAsRemainingTime(t *testing.T) {
 	onSite(t, "a sole voter's disk hangs", func(s *site) {
 		hang := make(chan time.Duration, 1)

@@ -122,6 +122,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 		listings: make(chan struct{}, mostListings),
 		quota:    quota.New(cfg.MaxKeys),
 		changing: storage.NewTurn(),
+		service:  serviceTime{outageAfter: outageAfter(cfg.ElectionTimeout)},
 	}
 	n.ctx, n.stop = context.WithCancelCause(context.Background())
 	n.router = &route.Router{Endpoint: n.endpoint, Clock: cfg.Clock, Largest: n.askableTTL, Done: n.failed, Stopped: n.Err}

@@ -6,20 +6,25 @@ import (
 )
 
 const (
-	// outageAfter is how long the cluster must have been unable to commit for holders
-	// to get a head start. An ordinary failover is shorter.
-	outageAfter = 3 * time.Second
 	// serviceBeat is how often a leader records that it works.
 	serviceBeat = 250 * time.Millisecond
 	// noOutage is longer than any head start.
 	noOutage = time.Hour
 )
 
+// outageAfter returns how long the cluster must have been unable to commit for holders
+// to get a head start. An ordinary failover is shorter.
+func outageAfter(electionTimeout time.Duration) time.Duration {
+	return max(3*time.Second, 5*electionTimeout)
+}
+
 // serviceTime measures how long the cluster has had a working leader since its last
 // outage, as far as this node saw. It does not look at commits, because an idle cluster has
 // none. It uses real time, because a jump of Config.Clock interrupts no service. It is safe
 // for concurrent use.
 type serviceTime struct {
+	outageAfter time.Duration
+
 	mu     sync.Mutex
 	last   time.Time // when a leader last worked; zero if this node has seen none
 	served time.Duration
@@ -34,7 +39,7 @@ func (s *serviceTime) note() time.Duration {
 	switch gap := now.Sub(s.last); {
 	case s.last.IsZero():
 		s.served = noOutage
-	case gap >= outageAfter:
+	case gap >= s.outageAfter:
 		s.served = 0
 	default:
 		s.served += min(gap, serviceBeat)
@@ -49,6 +54,6 @@ func (s *serviceTime) assumeOutage() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.last.IsZero() {
-		s.last = time.Now().Add(-outageAfter)
+		s.last = time.Now().Add(-s.outageAfter)
 	}
 }
