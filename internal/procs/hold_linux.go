@@ -97,7 +97,7 @@ func (t *tracer) trace() error {
 	}
 	_ = t.attach() // a thread may have started meanwhile
 	t.start = time.Now()
-	for polls := 0; len(t.held) == 0 && time.Since(t.start) < maxLimits*t.Limit && (polls < minPolls || time.Since(t.start) < t.Limit); polls++ {
+	for polls := 0; len(t.held) == 0 && time.Since(t.start) < maxLimits*t.Limit && (polls < minPolls || t.passed > 0 || time.Since(t.start) < t.Limit); polls++ {
 		t.poll(unix.PTRACE_SYSCALL)
 	}
 	for polls, end := 0, time.Now().Add(t.Limit/4); len(t.held) > 0 && polls < gatherPolls && time.Now().Before(end); polls++ {

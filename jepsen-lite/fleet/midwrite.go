@@ -22,7 +22,12 @@ const (
 	stepTime   = 2 * time.Millisecond  // for a pause to take effect, and between two pauses
 	settleTime = 50 * time.Millisecond // for a replica that is not paused to finish a write
 	slowResume = 5 * time.Millisecond  // a signal is faster, and a command such as docker unpause is slower
-	minPauses  = 100                   // about as many as an idle machine makes in half a second
+
+	// convincingWrites must succeed under ptrace to show that writes fill no new files. On a
+	// busy machine, a few can succeed before the tracer has attached or while it detaches.
+	convincingWrites = 100
+
+	minPauses = 100 // about as many as an idle machine makes in half a second
 )
 
 // sqliteFile matches the files that SQLite writes under its lock. An owner that is paused
@@ -108,8 +113,9 @@ func directoryTimes(dir string) map[string]time.Time {
 func (t *attempt) holdInProcess(ctx context.Context, forwarders []Replica) (hold, error) {
 	idle, before := listFiles(t.victim.Shared), directoryTimes(t.victim.Shared)
 	writers := t.burst(ctx, forwarders)
-	start := time.Now()
+	start, served := time.Now(), writers.successes.Load()
 	h := t.holdThreads(len(idle) > 0)
+	served = writers.successes.Load() - served
 	traced := !errors.Is(h.err, errors.ErrUnsupported)
 	if traced && h.err != nil && writers.flowsSince(start) {
 		h.err = inapplicable(h.err.Error() + ", although it served writes")
@@ -122,10 +128,15 @@ func (t *attempt) holdInProcess(ctx context.Context, forwarders []Replica) (hold
 	switch {
 	case paused:
 		return hold{certain: true, paused: true}, nil
+	case createsFiles && traced && served < convincingWrites:
+		h.err = errors.New("neither ptrace nor a pause found an unfinished file in the shared directory")
 	case errors.Is(err, errSlowPauses):
-		return hold{err: inapplicable(h.err.Error() + "; " + err.Error())}, nil
+		h.err = inapplicable(h.err.Error() + "; " + err.Error())
 	case createsFiles && !traced:
 		h.err = errors.New("no pause found an unfinished file in the shared directory")
+	}
+	if errors.Is(err, errSlowPauses) {
+		return h, nil
 	}
 	return h, err
 }
