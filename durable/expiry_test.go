@@ -9,6 +9,7 @@ import (
 
 	"example.com/tenure/durable"
 	"example.com/tenure/durable/internal/scenario"
+	"example.com/tenure/internal/asof"
 )
 
 func sleepUntilCutoff(n float64) { time.Sleep(time.Until(second(n).Time.Add(retention))) }
@@ -31,6 +32,20 @@ func TestAnExpiredStateIsRefusedWithoutASweep(t *testing.T) {
 				t.Errorf("the history is %q, want %q", got, want)
 			}
 		}
+	})
+}
+
+func TestACommandCanRestoreTheStateThatItHasChosen(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store, _ := chronicle(t, memory())
+		sleepUntilCutoff(3.5)
+		ctx := asof.Now(t.Context())
+		earliest, err := store.Earliest(ctx, "k")
+		must(t, err)
+		time.Sleep(3 * time.Second)
+		wantError(t, errorOf(exportAt(t, store, earliest)), durable.ErrNoHistory)
+		must(t, errorOf(store.RestoreAt(ctx, "k", scenario.Lease(t, 3), earliest)))
+		wantExport(t, store, "k", "a b c")
 	})
 }
 

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"example.com/tenure"
+	"example.com/tenure/internal/asof"
 )
 
 // Errors of a read at a [Point].
@@ -74,7 +75,8 @@ func (s *Store) History(ctx context.Context, key string) iter.Seq2[Point, error]
 	}
 }
 
-// Earliest returns the last item of [Store.History], without reading all others.
+// Earliest returns the last item of [Store.History], without reading all others. That state
+// expires as soon as the write that replaced it is older than the retention.
 func (s *Store) Earliest(ctx context.Context, key string) (Point, error) {
 	t, err := s.readTimeline(ctx, key)
 	var p Point
@@ -174,6 +176,9 @@ func (s *Store) readTimeline(ctx context.Context, key string) (*timeline, error)
 	id, err := s.checkIdentity(ctx)
 	if err != nil {
 		return nil, err
+	}
+	if id.Retention > 0 {
+		id.Retention += asof.Elapsed(ctx)
 	}
 	t := &timeline{search: search{keyStore: s.at(keyID(key))}, expiry: s.expiry(id)}
 	r := &reading{keyStore: t.keyStore, partial: id.Unfinished}

@@ -16,6 +16,7 @@ import (
 
 	"example.com/tenure"
 	"example.com/tenure/durable"
+	"example.com/tenure/internal/asof"
 	"example.com/tenure/internal/input"
 )
 
@@ -184,7 +185,7 @@ func prepareData(c *call) action {
 				_ = l.Close() // every write has been confirmed or reported
 			}
 		}()
-		return chosen.run(d, ctx)
+		return chosen.run(d, asof.Now(ctx))
 	}
 }
 
