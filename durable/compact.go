@@ -38,6 +38,13 @@ func (s *Store) Compact(ctx context.Context, cluster Cluster) error {
 	if id.Retention == 0 || id.Fleet == "" || id.Copy || sqlitehook.NewDatabase == nil {
 		return nil
 	}
+	last, err := s.LastSweep(ctx)
+	if err != nil {
+		return err
+	}
+	if lag := last.Sub(s.now()); lag > maxClockLead { // recent writes would seem to be from the future
+		return fmt.Errorf("durable: compact: this host's clock is %v behind the last sweep; check the clocks", lag.Round(time.Second))
+	}
 	c := &compaction{binding: binding{s, cluster, keys.Fleet(id.Fleet)}}
 	c.connect = sync.OnceValue(func() error { return c.createHolder(ctx) })
 	defer c.closeHolder(ctx)
