@@ -107,8 +107,8 @@ func (k keyStore) archivePart(ctx context.Context, s snapshot, n uint64) error {
 		return err
 	}
 	k.buffers.parts.observe(len(part))
-	if err = k.putPast(ctx, pastPart(s.part(n)), part); err != nil && k.compress {
-		// A backend may refuse to replace the uncompressed copy that a failed checkpoint has left.
+	if err = k.putPast(ctx, pastPart(s.part(n)), part); err != nil {
+		// A backend may refuse to replace a failed checkpoint's copy, whose compression can differ.
 		if _, missing := k.getPast(ctx, pastPart(s.part(n))); missing == nil {
 			return nil
 		}
