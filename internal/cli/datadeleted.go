@@ -92,7 +92,7 @@ func (d *dataCall) undelete(ctx context.Context) error {
 	if inUse, err := store.Exists(ctx, key); err != nil {
 		return err
 	} else if inUse {
-		return fmt.Errorf("%s: %w; delete that tenant first, and to undo the earlier deletion, run: tenure data undelete --at %s%s -- %s",
+		return fmt.Errorf("%s: %w. If an interrupted undelete has brought it back, 'tenure data wake' finds its jobs. Otherwise delete that tenant first, and to undo the earlier deletion, run: tenure data undelete --at %s%s -- %s",
 			nameCell(key), durable.ErrInUse, input.ShellQuote(chosen.Time.Format(time.RFC3339Nano)), d.repeated, input.ShellQuote(key))
 	}
 	if chosen.Damaged {
