@@ -24,6 +24,7 @@ const closeFailed = "failed to close or release a tenant"
 type closing struct {
 	wanted time.Time        // when it got its reason
 	held   time.Time        // when its requests were held
+	holds  int              // how often they were held
 	turn   *turn            // to call Close
 	move   placement.Reason // empty unless it was held for a move
 	err    error            // of Close
@@ -82,6 +83,7 @@ func (s *Tenants[T]) holdRequests(r *record[T], p *tenancy[T]) {
 	if !c.turn.running() {
 		c.turn.end()
 	}
+	c.holds++
 	c.held, c.move = time.Now(), ""
 	switch r.Reason {
 	case lifecycle.Idle:
@@ -142,13 +144,14 @@ func (s *Tenants[T]) awaitRequests(r *record[T], p *tenancy[T], quiet <-chan str
 	defer check.Stop()
 	for {
 		s.mu.Lock()
+		hold := p.closing.holds
 		inGrace := s.graceLeft(r) > 0
 		if s.awaitsLongWork(r) {
 			s.signal(r.name, lifecycle.Postponed)
 		} else {
 			s.signal(r.name, lifecycle.StillBusy)
 		}
-		if r.Phase == lifecycle.Serving {
+		if r.Phase == lifecycle.Serving || p.closing.holds != hold { // the long request may have ended just now
 			s.mu.Unlock()
 			return false
 		}
