@@ -86,6 +86,7 @@ func (t *Tenant) await(returned <-chan struct{}) bool {
 // cannot interrupt a statement that has no context. The file is then closed, so that the
 // statement can store nothing, and the tenant's next Sync reopens it.
 func (t *Tenant) abandon(c *run, tx *sql.Tx) error {
+	t.pending.Add(1) // the function still runs, so its further transactions must count as nested
 	r := t.db.replica
 	if c.job != "" {
 		c.rolledBack = time.Now()
