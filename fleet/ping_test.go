@@ -129,3 +129,18 @@ func TestSharedOutageMovesNothing(t *testing.T) {
 		})
 	}
 }
+
+func TestNoRebalancingOntoAReplicaWithoutTheStore(t *testing.T) {
+	links := new(storeLinks)
+	inWorld(t, 2, 0, links.configure, func(w *world, all []*replica) {
+		links.cut.Store("r2", true)
+		time.Sleep(30 * time.Second)
+		requestAll(all[0], "t", 20)
+		links.cut.Store("r1", true)
+		time.Sleep(5 * time.Minute)
+		if loads := w.loads(); loads["r1"] != 20 {
+			t.Errorf("during the shared outage, the replicas have %v", loads)
+		}
+		links.cut.Clear()
+	})
+}

@@ -121,7 +121,7 @@ func (p *Planner) situation(table *state.Table, now time.Time) (s situation) {
 		slices.ContainsFunc(peers, func(r *state.Peer) bool { return r.MaxOpen != peers[0].MaxOpen })
 	s.busy = slices.ContainsFunc(peers, func(r *state.Peer) bool { return r.Backlog })
 	routed := slices.ContainsFunc(peers, (*state.Peer).Steady) // each move would add a hop, and be undone
-	if weighed && !capped && !routed && !s.busy && (s.calm || now.Sub(p.calm) >= longestUnrest) {
+	if weighed && !capped && !routed && !s.busy && !table.AnyLostStore() && (s.calm || now.Sub(p.calm) >= longestUnrest) {
 		if s.Balance = placement.BalanceBig; p.evening {
 			s.Balance = placement.BalanceAll
 		}

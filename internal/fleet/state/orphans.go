@@ -52,7 +52,7 @@ func (t *Table) Nominee(tenant string) *Peer {
 		barred = n.Barred
 	}
 	able := func(p *Peer) bool { return !p.Full && !slices.Contains(barred, p) }
-	if p := t.first(tenant, func(p *Peer) bool { return able(p) && !t.diedWith(p, tenant) }); p != nil {
+	if p := t.first(tenant, func(p *Peer) bool { return able(p) && !t.diedWith(p, tenant) && p.store != StoreLost }); p != nil {
 		return p
 	}
 	if p := t.first(tenant, able); p != nil {
