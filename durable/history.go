@@ -88,7 +88,7 @@ func (s *Store) Earliest(ctx context.Context, key string) (Point, error) {
 
 // PointAt returns the state that at selects, without reading its data.
 func (s *Store) PointAt(ctx context.Context, key string, at Point) (Point, error) {
-	p, err := s.readAt(ctx, key, at, func(keyStore, moment) error { return nil })
+	p, err := s.readAt(ctx, key, at, refuseExpired, func(keyStore, moment) error { return nil })
 	return p, opError("read the history of", key, err)
 }
 
@@ -102,7 +102,7 @@ func (s *Store) ExportAt(ctx context.Context, key string, at Point, options Opti
 	if options.Progress = nil; options.Resume != (Position{}) {
 		options.Resume = nowhere
 	}
-	p, err := s.readAt(ctx, key, at, func(k keyStore, m moment) error {
+	p, err := s.readAt(ctx, key, at, refuseExpired, func(k keyStore, m moment) error {
 		if m.chapter.head.snapshot.epoch != 0 && options.Restore == nil {
 			return errNoRestore
 		}
@@ -112,20 +112,28 @@ func (s *Store) ExportAt(ctx context.Context, key string, at Point, options Opti
 	return p, opError("export", key, err)
 }
 
+// An expiryRule says what a read does with a state that has expired, but is still stored.
+type expiryRule int
+
+const (
+	refuseExpired expiryRule = iota
+	acceptExpired
+)
+
 // readAt finds a moment, and passes it to read with a keyStore that has its objects.
-func (s *Store) readAt(ctx context.Context, key string, at Point, read func(keyStore, moment) error) (Point, error) {
-	m, err := s.find(ctx, key, at)
+func (s *Store) readAt(ctx context.Context, key string, at Point, rule expiryRule, read func(keyStore, moment) error) (Point, error) {
+	m, err := s.find(ctx, key, at, rule)
 	if err != nil {
 		return Point{}, err
 	}
 	if err = read(s.at(keyID(key)).withPast(m.chapter), m); errors.Is(err, ErrDamaged) {
-		_, gone := s.find(ctx, key, m.point()) // it may have expired or been erased meanwhile
+		_, gone := s.find(ctx, key, m.point(), rule) // it may have expired or been erased meanwhile
 		err = cmp.Or(gone, err)
 	}
 	return m.point(), err
 }
 
-func (s *Store) find(ctx context.Context, key string, at Point) (m moment, err error) {
+func (s *Store) find(ctx context.Context, key string, at Point, rule expiryRule) (m moment, err error) {
 	var b bookmark
 	if _, err := fmt.Sscanf(at.Bookmark, "%d-%d", &b.Epoch, &b.Seq); at.Bookmark != "" && (err != nil || b.String() != at.Bookmark) {
 		return m, &tenure.InvalidError{Field: "bookmark", Value: fmt.Sprintf("%.80q", at.Bookmark), Bound: "of the form EPOCH-SEQ"}
@@ -143,7 +151,7 @@ func (s *Store) find(ctx context.Context, key string, at Point) (m moment, err e
 		what = at.Time.UTC().Format(time.RFC3339Nano)
 		m, err = t.atTime(ctx, int64(at.Time.Sub(time.Unix(0, 0)))) // unlike UnixNano, it does not overflow
 	}
-	if err == nil {
+	if err == nil && rule == refuseExpired {
 		m, err = t.unlessExpired(ctx, m)
 	}
 	switch h := t.live.head; {

@@ -30,7 +30,7 @@ func (s *Store) Restore(ctx context.Context, key string, lease *holder.Lease, fr
 // undo the restore, restore the bookmark in [KeyInfo.Undo]. It returns [ErrForgotten] for data
 // that the lease cluster has declared dead.
 func (s *Store) RestoreAt(ctx context.Context, key string, lease *holder.Lease, at Point) (KeyInfo, error) {
-	info, err := s.restore(ctx, key, lease, func(r *restoration) error { return r.readPast(ctx, at) })
+	info, err := s.restore(ctx, key, lease, func(r *restoration) error { return r.readPast(ctx, at, refuseExpired) })
 	return info, opError("restore", key, err)
 }
 
@@ -81,8 +81,8 @@ func (r *restoration) load(read func(*restoration) error) (KeyInfo, error) {
 	return info, nil
 }
 
-func (r *restoration) readPast(ctx context.Context, at Point) error {
-	_, err := r.store.readAt(ctx, r.want.Key, at, func(k keyStore, m moment) error {
+func (r *restoration) readPast(ctx context.Context, at Point, rule expiryRule) error {
+	_, err := r.store.readAt(ctx, r.want.Key, at, rule, func(k keyStore, m moment) error {
 		if epoch := m.chapter.head.tail; !r.lease.Live(epoch) {
 			return fmt.Errorf("%w: that state has epoch %d and the key is forgotten up to epoch %d; its deletion was probably interrupted, so delete it again",
 				ErrForgotten, epoch, r.lease.ForgottenAtEpoch())

@@ -72,9 +72,11 @@ func (z *Sealed) Restore(ctx context.Context, from *Store) (KeyInfo, error) {
 	})
 }
 
-// RestoreAt is [Store.RestoreAt]. It changes nothing if a later owner has opened the key.
+// RestoreAt is [Store.RestoreAt] for a point that [Store.PointAt] has returned. It also accepts
+// one that has expired since, until a sweep deletes it. It changes nothing if a later owner has
+// opened the key.
 func (z *Sealed) RestoreAt(ctx context.Context, at Point) (KeyInfo, error) {
-	return z.restore(ctx, func(r *restoration) error { return r.readPast(ctx, at) })
+	return z.restore(ctx, func(r *restoration) error { return r.readPast(ctx, at, acceptExpired) })
 }
 
 func (z *Sealed) restore(ctx context.Context, read func(*restoration) error) (KeyInfo, error) {

@@ -141,3 +141,18 @@ func TestARunExpiresWithItsNewestEntry(t *testing.T) {
 		wantEntries(0)
 	})
 }
+
+func TestASealedKeyIsRestoredToAPointThatHasJustExpired(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, b := t.Context(), memory()
+		store, _ := chronicle(t, b)
+		selected, err := store.PointAt(ctx, "k", second(3))
+		must(t, err)
+		time.Sleep(retention)
+		wantError(t, errorOf(store.PointAt(ctx, "k", selected)), durable.ErrNoHistory)
+		sealed, err := store.Seal(ctx, "k", scenario.Lease(t, 3))
+		must(t, err)
+		must(t, errorOf(sealed.RestoreAt(ctx, selected)))
+		wantRecords(t, b, 4, "a", "b", "c")
+	})
+}

@@ -114,7 +114,19 @@ func (d *dataCall) restoreAt(ctx context.Context) error {
 		return d.did(r, "%s", describePlan(r))
 	}
 	return d.replace(ctx, store, id, key, func(lease *holder.Lease) (durable.KeyInfo, string, error) {
-		info, err := store.RestoreAt(ctx, key, lease, p)
+		info, err := d.restorePoint(ctx, store, key, lease, p)
 		return info, "restored " + what, err
 	})
+}
+
+// restorePoint also succeeds if the point has expired since it was selected.
+func (d *dataCall) restorePoint(ctx context.Context, store *durable.Store, key string, lease *holder.Lease, p durable.Point) (durable.KeyInfo, error) {
+	sealed, err := store.Seal(ctx, key, lease)
+	if errors.Is(err, durable.ErrDamaged) || errors.Is(err, durable.ErrForgotten) {
+		return store.RestoreAt(ctx, key, lease, p)
+	} else if err != nil {
+		return durable.KeyInfo{}, err
+	}
+	defer d.closeSealed(ctx, sealed)
+	return sealed.RestoreAt(ctx, p)
 }
