@@ -185,7 +185,7 @@ func (d *dataCall) editMany(ctx context.Context) error {
 			return err
 		}
 		script := sync.OnceValues(func() ([]byte, error) { return m.readScript(ctx) })
-		if m.run.input { // without it, the command would succeed and change nothing
+		if len(m.run.inputs) > 0 { // without that input, the command would succeed and change nothing
 			if text, err := script(); err != nil || len(text) == 0 {
 				return cmp.Or[error](err, m.usage("the command of run %s has read standard input; give it that input again", m.run.ID))
 			}
@@ -218,8 +218,12 @@ func (m *manyCall) chooseEdit(ctx context.Context, h runHeader) (*dataRun, error
 	h.Command = digest(m.command)
 	last, found := m.journal.latest(h.repeats)
 	if _, undone := m.journal.undoOf(last.ID); found && !undone && !*m.again {
-		if r, err := m.journal.load(ctx, last); err != nil || !r.finished {
-			return r, err
+		r, err := m.journal.load(ctx, last)
+		if err != nil {
+			return nil, err
+		}
+		if handled := len(r.changes) + len(r.plan); handled > 0 && !r.finished {
+			return r, nil
 		}
 	}
 	return m.newRun(ctx, h)
@@ -276,10 +280,17 @@ func (m *manyCall) readScript(ctx context.Context) ([]byte, error) {
 		return nil, nil
 	}
 	text, err := input.ReadAll("standard input", m.stdin)
-	if err == nil && len(text) > 0 && !m.run.input {
-		err = m.journal.record(ctx, m.run, runPart{Input: true})
+	if err != nil || len(text) == 0 {
+		return nil, err
 	}
-	if err != nil {
+	sum := digest([]string{string(text)})
+	if slices.Contains(m.run.inputs, sum) {
+		return text, nil
+	}
+	if m.run.recorded && !m.given("run") {
+		return nil, m.usage("the unfinished run %s had other standard input; to edit only its remaining tenants, select them with --run %[1]s; to edit all, add --again", m.run.ID)
+	}
+	if err := m.journal.record(ctx, m.run, runPart{Input: sum}); err != nil {
 		return nil, err
 	}
 	return text, nil

@@ -166,11 +166,16 @@ func TestEditAllRunsOnceOnEachTenant(t *testing.T) {
 		return exec(t.Context(), append([]string{"data"}, edit...), strings.NewReader(script), io.Discard, io.Discard,
 			[]string{addrVariable + "=" + s.addr, storeVariable + "=" + s.live})
 	}
-	if withScript(`test $TENURE_TENANT = ann && `+increment) == nil {
+	script := `{ test $TENURE_TENANT = ann || test -e ` + broken + `; } && ` + increment
+	if withScript(script) == nil {
 		t.Error("the edit of bob has not failed")
 	}
 	s.data(2, `give it that input again`, edit...)
-	s.check(withScript(increment))
+	if err := withScript(increment); exitCode(err) != exitUsage {
+		t.Errorf("another script has continued the run: %v", err)
+	}
+	s.check(os.WriteFile(broken, nil, 0o600))
+	s.check(withScript(script))
 	s.hasCounter("ann", 1)
 	s.hasCounter("bob", 1)
 	s.hasCounter("cy", 0)

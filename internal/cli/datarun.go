@@ -46,7 +46,7 @@ type runPart struct {
 	Tenants  map[string]string `json:"tenants,omitempty"` // each with its bookmark from --tenants, if any
 	Plan     []tenantResult    `json:"plan,omitempty"`
 	Change   *change           `json:"change,omitempty"`
-	Input    bool              `json:"input,omitempty"` // an edit's command gets standard input
+	Input    string            `json:"input,omitempty"` // a digest of an edit's standard input
 	Finished bool              `json:"finished,omitempty"`
 }
 
@@ -66,7 +66,7 @@ type dataRun struct {
 	tenants  map[string]string
 	plan     map[string]tenantResult
 	changes  map[string][]change
-	input    bool
+	inputs   []string
 	finished bool
 	recorded bool // the journal has its header
 }
@@ -83,7 +83,9 @@ func (r *dataRun) add(p runPart) {
 	if c := p.Change; c != nil {
 		r.changes[c.Key] = append(r.changes[c.Key], *c)
 	}
-	r.input = r.input || p.Input
+	if p.Input != "" {
+		r.inputs = append(r.inputs, p.Input)
+	}
 	r.finished = r.finished || p.Finished
 }
 
