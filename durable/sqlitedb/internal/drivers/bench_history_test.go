@@ -75,3 +75,42 @@ func benchmarkRetention(b *testing.B, megabytes, rows int) {
 	with.close()
 	without.close()
 }
+
+// Two tenants with a retention, one with compression, take turns in 20 rounds of 500 commits.
+// Each commit inserts one small row.
+func BenchmarkCompression(b *testing.B) {
+	const rounds, commits = 20, 500
+	var (
+		tenants [2]*tenant // without and with compression
+		history [2]atomic.Int64
+		total   [2]float64
+	)
+	for i := range tenants {
+		w := newWorld(b)
+		w.backend = historyCounter{w.backend, &history[i]}
+		logs := durable.New(w.backend)
+		must(b, logs.SetRetention(b.Context(), nil, "", time.Hour))
+		must(b, logs.SetCompression(b.Context(), nil, "", i == 1))
+		d := w.open(w.replica(sqlitedb.Config{}))
+		tenants[i] = &tenant{b: b, d: d, db: pool(b, "modernc", d.Path()+unsynced)}
+		execute(b, tenants[i].db, "CREATE TABLE note (text)")
+	}
+	for range rounds {
+		for i, t := range tenants {
+			total[i] += milliseconds(func() {
+				for range commits {
+					execute(b, t.db, "INSERT INTO note VALUES (hex(randomblob(50)))")
+					must(b, t.d.Sync(b.Context()))
+				}
+			})
+			time.Sleep(100 * time.Millisecond) // so that its upload does not slow down the other tenant
+		}
+	}
+	for _, t := range tenants {
+		t.close()
+	}
+	b.ReportMetric(0, "ns/op")
+	b.ReportMetric(total[0]/total[1], "rate/uncompressed")
+	b.ReportMetric(float64(history[0].Load())/(rounds*commits), "uncompressed-B/commit")
+	b.ReportMetric(float64(history[1].Load())/(rounds*commits), "B/commit")
+}
