@@ -37,7 +37,7 @@ func (a *application) localRequest(r *http.Request, t *tenant) *http.Request {
 	if ip, _, err := net.SplitHostPort(r.RemoteAddr); err == nil {
 		out.Header["X-Forwarded-For"] = []string{strings.Join(append(slices.Clip(out.Header["X-Forwarded-For"]), ip), ", ")}
 	}
-	if r.TLS != nil { // for a forwarded request, it describes the client's connection
+	if r.TLS != nil && out.Header["X-Forwarded-Proto"] == nil { // a proxy that has set it is closer to the client
 		out.Header["X-Forwarded-Proto"] = []string{"https"}
 	}
 	maps.Copy(out.Header, t.header)
