@@ -130,6 +130,8 @@ export class Database {
         result,
         "a transaction cannot be async; await before or after it, and end an ORM's query with run or all",
       );
+      if (this.#lent && !this.#db.inTransaction)
+        throw new Error("the transaction has ended early; any later statements of tx.db were committed");
       check();
       this.#db.exec("COMMIT");
       return result;

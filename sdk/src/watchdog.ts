@@ -33,7 +33,11 @@ export function startWatchdog(path: string, current: () => string): void {
     rmSync(path, { force: true }); // left by the previous process after a reload
     const worker = new Worker(threadCode, { eval: true, workerData: { shared, path }, execArgv: [], env: {} });
     worker.on("error", report).unref();
-    createHook({ before: () => void setRunning(current()) }).enable();
+    const outer: string[] = []; // a callback can run inside another
+    createHook({
+      before: () => void outer.push(setRunning(current())),
+      after: () => void setRunning(outer.pop() ?? ""),
+    }).enable();
   } catch (error) {
     report(error); // the permission model can forbid threads
   }

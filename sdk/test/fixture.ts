@@ -1,5 +1,6 @@
 // The application of the tests that use processes. Its table and its job "remind" are those of the
 // Go program in examples/sqlite/reminders.
+import { AsyncResource } from "node:async_hooks";
 import { once } from "node:events";
 import { setTimeout as delay } from "node:timers/promises";
 import { Hono } from "hono";
@@ -19,10 +20,12 @@ const crashes: Record<string, () => unknown> = {
 const spin = (): never => {
   for (;;);
 };
+const sharedCallback = AsyncResource.bind(() => {});
 const blocks: Record<string, (user: User) => unknown> = {
   handler: spin,
   promise: () => delay(1).then(spin),
   timer: () => setTimeout(spin),
+  nested: () => (sharedCallback(), spin()),
   sql: (user) => user.read((tx) => tx.sql`WITH r (n) AS (SELECT 1 UNION ALL SELECT n FROM r) SELECT count(*) FROM r`),
   shared: () => (spinInSharedTimer = true),
 };

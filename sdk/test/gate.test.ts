@@ -189,7 +189,7 @@ for (const output of ["response", "stream", "frame", "call"]) {
   });
 }
 
-for (const how of ["handler", "promise", "timer", "sql", "shared"]) {
+for (const how of ["handler", "promise", "timer", "nested", "sql", "shared"]) {
   it(`names whose code blocks the process: ${how}`, async (t) => {
     const { bench, app, running, send } = await start(t);
     await until(async () => (await running()) === "");
