@@ -96,7 +96,7 @@ func (f *lifeline) measured() {
 }
 
 func (f *lifeline) postpone() {
-	patience := min(3*lookout, f.holder.cadence.period)
+	patience := min(2*lookout+2*longestTick, f.holder.cadence.period) // just above the time between measurements
 	f.quietUntil.Store(int64(f.holder.clock.Now() + patience))
 	f.watchdog.Postpone(patience)
 }
@@ -149,9 +149,12 @@ func (f *lifeline) needsLine() bool {
 	case f.waiting.Load() > 0 && f.stalled.Load() <= patientTicks:
 		return false
 	}
-	// With such a delay no ordinary renewal can succeed, so the line connects ahead of need.
-	return f.delay() > h.cadence.period/2 || len(f.overdue(1)) > 0
+	return f.alone() || len(f.overdue(1)) > 0
 }
+
+// alone reports whether the delay is too long for any ordinary renewal. The lifeline then
+// connects and renews early, which leaves more time to replace a stranded line.
+func (f *lifeline) alone() bool { return f.delay() > f.holder.cadence.period/2 }
 
 func (f *lifeline) needed() bool {
 	select {
@@ -191,7 +194,7 @@ func (f *lifeline) runLine() {
 	}
 	defer line.Close()
 	f.current.Store(&line)
-	for f.current.Load() == &line {
+	for f.needed() && f.current.Load() == &line {
 		f.progress()
 		// The deadline precedes the choice of leases. A goroutine that is preempted in between
 		// must not renew a lease that was given up long before.
@@ -206,18 +209,22 @@ func (f *lifeline) runLine() {
 	}
 }
 
-// overdue returns leases with open gates that the keeper should have renewed by now. Each
-// call continues the previous call's scan.
+// overdue returns leases with open gates that are due for a renewal. Each call continues
+// the previous call's scan.
 func (f *lifeline) overdue(limit int) (batch []*Lease) {
 	h := f.holder
 	l := f.cursor.Load()
 	if l == nil {
 		l = h.roster.first.Load()
 	}
+	age := h.cadence.period
+	if f.alone() {
+		age /= 2
+	}
 	now := h.clock.Now()
 	for n := 0; l != nil && n < mostScanned && len(batch) < limit; n++ {
 		fence := l.gate.until(now)
-		due := now < fence && fence-now < h.cadence.usable-h.cadence.period
+		due := now < fence && fence-now < h.cadence.usable-age
 		if due && !l.gate.untried.Load() { // the keeper may be too starved to release an unused lease
 			batch = append(batch, l)
 		}

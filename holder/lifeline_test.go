@@ -121,7 +121,7 @@ func TestLifelineKeepsALeaseAndThenRests(t *testing.T) {
 		}
 		s.starve(true)
 		time.Sleep(time.Minute)
-		if dials, renewals := s.dials.Load(), s.renewals.Load(); dials != 1 || renewals > 20 {
+		if dials, renewals := s.dials.Load(), s.renewals.Load(); dials != 1 || renewals > 36 {
 			t.Errorf("%d dials and %d renewals in a minute", dials, renewals)
 		}
 		s.starve(false)
@@ -284,14 +284,17 @@ func TestLifelineLeavesAClosedGateAlone(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			withLifeline(t, func(t *testing.T, s *starvedStore, l *Lease) {
 				arrive := make(chan struct{})
-				s.respond = func([]tenure.Result) { <-arrive }
+				s.respond = func([]tenure.Result) {
+					<-arrive
+					time.Sleep(time.Millisecond)
+				}
 				s.starve(true)
 				time.Sleep(usable - time.Second)
 				closeGate(l)
 				synctest.Wait()
 				sent := s.renewals.Load()
 				close(arrive)
-				synctest.Wait()
+				time.Sleep(2 * time.Millisecond)
 				if sent == 0 || l.AssertHeld() == nil {
 					t.Errorf("%v remain after %d renewals", l.Remaining(), sent)
 				}
