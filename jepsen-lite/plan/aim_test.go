@@ -77,7 +77,8 @@ func TestEditedPlansGetUsefulErrors(t *testing.T) {
 		{`["store"]`, `["r2"]`, `invalid relays "r2"`},
 		{"r1>store", "r1>cache", "invalid faults[0].targets"},
 		{`"version": 2`, `"version": 1`, "invalid version 1: must be 2"},
-		{`"version": 2`, `"version": 3`, "invalid version 3"},
+		{`"version": 2`, `"version": 4`, "invalid version 4: must be from 1 to 3"},
+		{`["crash"]`, `["lost-session"]`, "invalid version 2: must be 3 in a plan with lost-session"},
 		{`"replicas": 3`, `"replicas": 1`, "must be at least 2"},
 	} {
 		if _, err := plan.Parse([]byte(strings.Replace(text, c.old, c.edited, 1))); err == nil || !strings.Contains(err.Error(), c.want) {

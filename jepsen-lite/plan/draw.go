@@ -52,6 +52,7 @@ func Draw(seed uint64, o Options) *Plan {
 		p.Safety = Duration(time.Minute)
 	}
 	d.plan = p
+	defer p.raiseVersion()
 	if o.Service != nil {
 		d.fleet()
 		return p

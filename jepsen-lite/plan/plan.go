@@ -9,7 +9,8 @@ import (
 	"example.com/tenure/jepsen-lite/history"
 )
 
-// Version is the version of the format. A plan with aimed scenarios or relays has version 2.
+// Version is the version of the format. A plan with aimed scenarios or relays has version 2,
+// and one with [LostResponse], [LostSession] or [NoInbound] has version 3.
 const Version = 1
 
 // A Plan is what is to happen in a run.

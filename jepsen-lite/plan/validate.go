@@ -54,6 +54,9 @@ func validateTimes(lengths []length) error {
 // Validate reports, as a [*tenure.InvalidError], the first value that no run
 // can be made of.
 func (p *Plan) Validate() error {
+	if err := p.validateVersion(); err != nil {
+		return err
+	}
 	if p.Arena == Fleet {
 		if err := p.validateFleet(); err != nil {
 			return err
@@ -92,7 +95,6 @@ func validateFaults(name string, p *Plan, can func(kind) bool, kinds []string) e
 // validateFleet checks what a plan for a fleet has in place of a cluster.
 func (p *Plan) validateFleet() error {
 	for _, s := range []bounded{
-		{"version", p.Version, Version, aimedVersion},
 		{"nodes", p.Nodes, 0, 0},
 		{"replicas", p.Replicas, 1, MaxNodes},
 		{"keys", p.Keys, 1, MaxKeys},
@@ -116,7 +118,6 @@ func (p *Plan) validateFleet() error {
 // validateCluster checks what a plan for an arena of the product has.
 func (p *Plan) validateCluster() error {
 	sizes := []bounded{
-		{"version", p.Version, Version, Version},
 		{"nodes", p.Nodes, 1, MaxNodes},
 		{"replicas", p.Replicas, 1, MaxReplicas},
 		{"keys", p.Keys, 1, MaxKeys},
