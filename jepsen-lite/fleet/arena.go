@@ -283,12 +283,7 @@ func (a *Arena) Carry(ctx context.Context, p *plan.Plan, out *history.Writer, te
 		return err
 	}
 	terms.Off = a.off
-	if a.cfg.Model != history.ModelSet {
-		terms.Version, terms.Model, terms.Delay = 4, a.cfg.Model, a.cfg.Delay
-	}
-	if a.cfg.Once {
-		terms.Version, terms.Once = 5, true
-	}
+	a.cfg.addModel(&terms)
 	if a.epochs {
 		terms.Tells = append(terms.Tells, history.TellsEpochs)
 	}
@@ -307,6 +302,16 @@ func (a *Arena) Carry(ctx context.Context, p *plan.Plan, out *history.Writer, te
 	}
 	a.rec.write(history.Event{Kind: history.End})
 	return a.rec.failure()
+}
+
+// addModel adds the model to the terms, with the oldest history format that has it.
+func (c *Config) addModel(terms *history.Terms) {
+	if c.Model != history.ModelSet {
+		terms.Version, terms.Model, terms.Delay = 4, c.Model, c.Delay
+	}
+	if c.Model == history.ModelLater { // a checker of version 4 would overlook lost work
+		terms.Version, terms.Once = 5, c.Once
+	}
 }
 
 // suits reports a plan that is not for this fleet.

@@ -89,7 +89,8 @@ const (
 )
 
 // newestVersion is the newest history format. Version 2 adds the floor's state
-// and on-demand tenants, version 3 adds alarms, version 4 adds models, and version 5 adds [Terms.Once].
+// and on-demand tenants, version 3 adds alarms, version 4 adds models, and version 5 adds
+// [Terms.Once] and [LeftDown].
 const newestVersion = 5
 
 // Stall is the fault that no plan asked for: the host lets a process wait for its
