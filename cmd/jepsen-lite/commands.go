@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"os"
 	"os/exec"
 	"time"
 
@@ -38,20 +40,27 @@ func (s *replicas) checkCommands() error {
 	return nil
 }
 
-// execute runs a template in a shell. Each placeholder becomes one word.
+// execute runs a template in a shell. Each placeholder becomes one word. A value with special
+// characters goes through the environment, so the shell never parses it, even if the template
+// has quotes around the placeholder.
 func (s *replicas) execute(ctx context.Context, flag, template string, r jepsenlite.Replica) error {
-	v := variablesOf(r, s.ttl)
-	for name, value := range v {
-		v[name] = input.ShellQuote(value)
+	values := variablesOf(r, s.ttl)
+	words, env := maps.Clone(values), os.Environ()
+	for name, value := range values {
+		if input.ShellQuote(value) != value {
+			variable := fmt.Sprint("JEPSEN_LITE_VALUE_", len(env))
+			env = append(env, variable+"="+value)
+			words[name] = fmt.Sprintf(`${%[1]s+"$%[1]s"}`, variable) // one word, inside or outside double quotes
+		}
 	}
 	// An interrupt must not leave a container paused or running.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), commandTime)
 	defer cancel()
-	script := v.expand(template)
-	cmd := exec.CommandContext(ctx, "sh", "-c", script)
+	cmd := exec.CommandContext(ctx, "sh", "-c", words.expand(template))
+	cmd.Env = env
 	cmd.WaitDelay = time.Second // for a child that keeps the output open
 	if output, err := cmd.CombinedOutput(); err != nil && !errors.Is(err, exec.ErrWaitDelay) {
-		return fmt.Errorf("%s %q: %w: %.500s", flag, script, errors.Join(err, ctx.Err()), bytes.TrimSpace(output))
+		return fmt.Errorf("%s %q: %w: %.500s", flag, values.expand(template), errors.Join(err, ctx.Err()), bytes.TrimSpace(output))
 	}
 	return nil
 }

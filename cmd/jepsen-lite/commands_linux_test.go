@@ -11,12 +11,13 @@ import (
 	jepsenlite "example.com/tenure/jepsen-lite"
 )
 
-// The start command exits, as "docker run -d" does. A placeholder stays one word of text.
+// The start command exits, as "docker run -d" does. A placeholder stays one word of text,
+// also in double quotes and in a nested shell.
 func TestCommandsReplaceSignals(t *testing.T) {
 	r := jepsenlite.Replica{Name: "r1", Dir: filepath.Join(t.TempDir(), "it's $(a) file"), Log: filepath.Join(t.TempDir(), "log")}
 	s := &replicas{
 		command: []string{"true"}, ttl: time.Minute, fail: func(err error) { t.Error(err) },
-		killCommand: "echo kill {name} >>{dir}", pauseCommand: "echo pause {name} >>{dir}", resumeCommand: "echo resume {name} >>{dir}",
+		killCommand: "echo kill {name} >>{dir}", pauseCommand: `echo pause {name} | tee -a "{dir}"`, resumeCommand: "sh -c 'echo resume {name} | tee -a {dir}'",
 	}
 	if err := s.Start(t.Context(), r); err != nil {
 		t.Fatal(err)
