@@ -108,6 +108,23 @@ func directoryTimes(dir string) map[string]time.Time {
 	return times
 }
 
+// showsJournal reports whether SQLite has a journal below dir within the period. Its journals
+// come and go like unfinished files, but no pause can hold such a write.
+func showsJournal(ctx context.Context, dir string, period time.Duration) (found bool) {
+	for end := time.Now().Add(period); !found && time.Now().Before(end) && nemesis.Sleep(ctx, stepTime); {
+		entries := 0
+		_ = filepath.WalkDir(dir, func(path string, _ fs.DirEntry, _ error) error {
+			entries++
+			found = sqliteFile.MatchString(path)
+			if found || entries > maxListed {
+				return fs.SkipAll
+			}
+			return nil // files come and go
+		})
+	}
+	return found
+}
+
 // holdInProcess stops the victim's threads that are about to write. If that does not apply, it
 // pauses the victim repeatedly, until the shared directory shows an unfinished file.
 func (t *attempt) holdInProcess(ctx context.Context, forwarders []Replica) (hold, error) {
@@ -132,7 +149,7 @@ func (t *attempt) holdInProcess(ctx context.Context, forwarders []Replica) (hold
 		h.err = errors.New("neither ptrace nor a pause found an unfinished file in the shared directory")
 	case errors.Is(err, errSlowPauses):
 		h.err = inapplicable(h.err.Error() + "; " + err.Error())
-	case createsFiles && !traced:
+	case createsFiles && !traced && !showsJournal(ctx, t.victim.Shared, t.ttl/4):
 		h.err = errors.New("no pause found an unfinished file in the shared directory")
 	}
 	if errors.Is(err, errSlowPauses) {
