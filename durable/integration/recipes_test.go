@@ -18,7 +18,7 @@ import (
 // recipe returns the documented SQL statement that follows the comment.
 func recipe(t *testing.T, comment string) string {
 	t.Helper()
-	page, err := os.ReadFile("../../docs/design/storage-fencing.md")
+	page, err := os.ReadFile("../../docs/guides/fencing.md")
 	must(t, err)
 	_, rest, found := strings.Cut(string(page), "\n-- "+comment)
 	if !found {
