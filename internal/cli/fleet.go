@@ -29,7 +29,7 @@ has restarted, or if more than 1000 tenants fail to open.
   tenant TENANT          show its owner, phase, last error, requests and moves
   move TENANT [REPLICA]  hand it over, by default to the least busy replica
   reopen TENANT          close it and open it again under a new epoch
-  delete TENANT          erase the data of an on-demand tenant permanently
+  delete TENANT          erase the data of an on-demand tenant
   unquarantine TENANT    retry a tenant that has crashed replicas
   cordon REPLICA         move all tenants off the replica, also after its restart
   uncordon REPLICA       let the replica have tenants again
@@ -41,7 +41,8 @@ not pinned: rebalancing can move it again later. Without the lease role,
 
 delete calls the service's Erase, also for a tenant that is refused, damaged or
 quarantined. It succeeds for a name without data. Remove the account first, or
-the next request can create an empty tenant. Repeat it after an error.
+the next request can create an empty tenant. Repeat it after an error. The
+deletion is permanent unless 'tenure data keep-deleted' is set.
 
 The exit code is 1 for an unknown fleet, replica or tenant, and if the action is
 impossible or the tenant then fails to open. --timeout applies to each page of keys.
