@@ -64,7 +64,8 @@ func (r *replica) startAttempt(alarmCtx context.Context, d *database, a attempt)
 			if err != nil {
 				r.log.Warn("a job failed", "tenant", d.name, "job", a.name, "key", a.key, "attempt", a.earlier+1, "error", err)
 			}
-			if release(); proceed && ctx.Err() == nil {
+			release()
+			if proceed && ctx.Err() == nil {
 				_ = r.dispatch(alarmCtx, d) // the next alarm repeats it, and reports its error
 			}
 			return err

@@ -110,7 +110,8 @@ func (b *testBed) untilWork() time.Duration {
 	for _, value := range b.schedules.Range {
 		s := value.(*schedule)
 		s.mu.Lock()
-		if due = min(due, s.due); len(s.running) > 0 {
+		due = min(due, s.due)
+		if len(s.running) > 0 {
 			due = 0
 		}
 		s.mu.Unlock()

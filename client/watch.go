@@ -151,15 +151,18 @@ func (w *watch) ask(ctx context.Context, conn *wire.Conn) error {
 		if w.id == "" {
 			w.seen = max(w.seen, news.Seen) // the node may be behind the one before
 		}
-		if w.late = news.Age; w.id != "" && news.Age < 0 && len(news.Blocks) == 0 {
+		w.late = news.Age
+		if w.id != "" && news.Age < 0 && len(news.Blocks) == 0 {
 			w.blind++
 		} else {
 			w.blind = 0
 		}
-		if w.conn, w.id, w.next = conn, news.ID, news.Next; news.Age >= 0 || w.heard.age < 0 {
+		w.conn, w.id, w.next = conn, news.ID, news.Next
+		if news.Age >= 0 || w.heard.age < 0 {
 			w.heard = told{min(asked+news.Waited, clock.Now()), news.Age}
 		}
-		if w.blocks = news.Blocks; w.pending() {
+		w.blocks = news.Blocks
+		if w.pending() {
 			w.told.Store(nil)
 		} else {
 			w.told.Store(&told{w.heard.at, w.heard.age})

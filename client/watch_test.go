@@ -238,7 +238,8 @@ func TestReadFromANodeThatIsCutOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var first atomic.Value // the node that is asked first
 		c, _ := scriptedNodes(t, []string{"n1", "n2"}, func(host string, req *wire.Request) {
-			if first.CompareAndSwap(nil, host); first.Load() != host {
+			first.CompareAndSwap(nil, host)
+			if first.Load() != host {
 				req.Reply(wire.AppendAnswer(nil, tenure.View{}))
 			}
 		})

@@ -118,7 +118,8 @@ func (l *Log) flush() {
 		for i, p := range batch {
 			s.records[i], size = p.record, size+len(p.record)
 		}
-		if share.Resize(size); l.timed {
+		share.Resize(size)
+		if l.timed {
 			s.time = l.now().UnixNano()
 			l.store.buffers.segments.observe(size) // the next checkpoint reads it
 		}

@@ -46,7 +46,8 @@ func (k keyStore) archive(ctx context.Context, id upload, h head, end uint64, wi
 	if len(c.earlier) > 0 {
 		previous, err = k.readChapter(ctx, h.lineage.Past)
 	}
-	if c.id = id; err == nil && previous != nil {
+	c.id = id
+	if err == nil && previous != nil {
 		c.earlier = previous.spans()
 	} else if err == nil || errors.Is(err, ErrDamaged) {
 		err = k.createAttic(ctx)

@@ -94,7 +94,8 @@ func (l *Log) startCheckpointLocked(closing bool) {
 		l.stats.countCheckpoint(l.key, err)
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		if l.source = nil; err != nil && !closing {
+		l.source = nil
+		if err != nil && !closing {
 			l.failedAt, l.checkpointErr = l.end.segment, err
 		}
 	}()

@@ -89,7 +89,8 @@ func TestTransfersOfAllKeysShareOneLimit(t *testing.T) {
 		if took := time.Since(start); took > time.Millisecond {
 			t.Errorf("a small append and checkpoint took %v", took)
 		}
-		if busy.Wait(); b.peak > 33<<20 {
+		busy.Wait()
+		if b.peak > 33<<20 {
 			t.Errorf("%d MiB were written concurrently", b.peak>>20)
 		}
 		eachLog(t, durable.New(b), 2, 32, discarding(), func(*durable.Log) error { return nil })

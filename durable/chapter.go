@@ -128,7 +128,8 @@ func (c *chapter) moments() (all []moment) {
 		last.bookmark, last.time = bookmark{h.segment(last.end).epoch, e.LastSeq}, cmp.Or(e.Time, h.lineage.Since)
 		last.end++
 	}
-	if all = append(all, last); c.losses.Segments && !last.lost {
+	all = append(all, last)
+	if c.losses.Segments && !last.lost {
 		last.time, last.lost = last.time+1, true
 		all = append(all, last)
 	}

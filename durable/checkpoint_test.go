@@ -188,7 +188,8 @@ func TestSlowCheckpointOutlivesClose(t *testing.T) {
 					must(t, err)
 					add(t, log, repeat(writes)...)
 					start := time.Now()
-					if must(t, log.Close()); time.Since(start) > 250*time.Millisecond {
+					must(t, log.Close())
+					if time.Since(start) > 250*time.Millisecond {
 						t.Errorf("Close took %v", time.Since(start))
 					}
 					closed.Store(true)
@@ -226,7 +227,8 @@ func TestCloseFinishesAnOverdueCheckpoint(t *testing.T) {
 		})
 		log := mustOpen(t, durable.New(b), 1001, withSnapshots(new(scenario.State)))
 		add(t, log, "x")
-		if must(t, log.Close()); log.Tenures() != 0 {
+		must(t, log.Close())
+		if log.Tenures() != 0 {
 			t.Errorf("%d tenures remain after Close", log.Tenures())
 		}
 		time.Sleep(time.Minute)
@@ -243,7 +245,8 @@ func TestSnapshotReadAfterCloseIsDiscarded(t *testing.T) {
 		log := mustOpen(t, store, 1, options)
 		add(t, log, repeat(10)...)
 		start := time.Now()
-		if must(t, log.Close()); time.Since(start) > time.Second {
+		must(t, log.Close())
+		if time.Since(start) > time.Second {
 			t.Errorf("Close took %v", time.Since(start))
 		}
 		must(t, w.Close())

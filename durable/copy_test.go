@@ -292,7 +292,8 @@ func TestVerifyFindsDamageAndRestoreRepairsIt(t *testing.T) {
 				wantError(t, store.Verify(ctx, func(info durable.KeyInfo) {
 					reports = append(reports, fmt.Sprint(info.ID == scenario.ID("k"), errors.Is(info.Err, durable.ErrDamaged)))
 				}), durable.ErrDamaged)
-				if slices.Sort(reports); !slices.Equal(reports, []string{"false false", "true true"}) {
+				slices.Sort(reports)
+				if !slices.Equal(reports, []string{"false false", "true true"}) {
 					t.Errorf("reports: %q", reports)
 				}
 				incomplete := memory()

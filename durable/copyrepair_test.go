@@ -86,7 +86,8 @@ func TestCopyRefusesASourceThatWentBack(t *testing.T) {
 			t.Run(fmt.Sprint(checkpoint, later), func(t *testing.T) {
 				b, log := history(t)
 				ctx, earlier, backup := t.Context(), clone(t, b), durable.New(memory())
-				if add(t, log, "e"); checkpoint {
+				add(t, log, "e")
+				if checkpoint {
 					must(t, log.Checkpoint(ctx, 5, strings.NewReader("a b c d e")))
 				}
 				must(t, durable.New(b).CopyTo(ctx, backup, nil))

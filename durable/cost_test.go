@@ -145,7 +145,8 @@ func TestSlowReadsOfAReplayOverlap(t *testing.T) {
 			return call()
 		})
 		start := time.Now()
-		if wantRecords(t, b, 3, repeat(255)...); time.Since(start) > 2*time.Second {
+		wantRecords(t, b, 3, repeat(255)...)
+		if time.Since(start) > 2*time.Second {
 			t.Errorf("three reads of 1 s made the replay take %v", time.Since(start))
 		}
 	})

@@ -47,7 +47,8 @@ func TestPowerLossAtEveryStep(t *testing.T) {
 						must(t, history.Run(disk.Mount(nil), 3, next))
 						changes := 0
 						disk.LosePower(func() bool { changes++; return keep(changes) })
-						if history.Verify(disk.Mount(nil)); t.Failed() {
+						history.Verify(disk.Mount(nil))
+						if t.Failed() {
 							t.Fatalf("scripts %q and %q, step %d, %s", scripts, next, step, mode)
 						}
 						more = calls.Load() >= step

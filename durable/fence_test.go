@@ -29,7 +29,8 @@ func TestOwnerOnFilesDoesNotReadItsHead(t *testing.T) {
 	log, state := open(t, b, 2)
 	expect := func(err, wantErr error, want ...string) {
 		t.Helper()
-		if wantError(t, err, wantErr); !slices.Equal(calls[:min(len(calls), len(want))], want) || err == nil && len(calls) > len(want) {
+		wantError(t, err, wantErr)
+		if !slices.Equal(calls[:min(len(calls), len(want))], want) || err == nil && len(calls) > len(want) {
 			t.Errorf("got the calls %v, want %v", calls, want)
 		}
 		calls = []string{}

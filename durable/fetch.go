@@ -80,7 +80,8 @@ func (f *fetcher) request(share *inflight.Share) {
 	f.window, f.unread = append(f.window, result), f.unread+1
 	go func() {
 		payload, err := f.store.get(f.ctx, o)
-		if share.Resize(len(payload)); err == nil {
+		share.Resize(len(payload))
+		if err == nil {
 			f.store.buffers.guess(o).observe(len(payload))
 		}
 		result <- fetched{o, payload, share, err}

@@ -99,7 +99,8 @@ func (s *Store) ExportAt(ctx context.Context, key string, at Point, options Opti
 	if err := options.validate(); err != nil {
 		return Point{}, opError("export", key, err)
 	}
-	if options.Progress = nil; options.Resume != (Position{}) {
+	options.Progress = nil
+	if options.Resume != (Position{}) {
 		options.Resume = nowhere
 	}
 	p, err := s.readAt(ctx, key, at, refuseExpired, func(k keyStore, m moment) error {

@@ -339,7 +339,8 @@ func TestSweepOfHistoryStopsAtEveryObject(t *testing.T) {
 				must(t, err)
 				must(t, errorOf(exportAt(t, store, p)))
 			}
-			if must(t, store.Sweep(t.Context())); len(atticObjects(t, b)) > 0 {
+			must(t, store.Sweep(t.Context()))
+			if len(atticObjects(t, b)) > 0 {
 				t.Errorf("%v remain", atticObjects(t, b))
 			}
 		})
@@ -409,18 +410,21 @@ func TestDamagedHistoryIsReportedAndExpires(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				ctx, b := t.Context(), memory()
 				store, owner := chronicle(t, b)
-				if overwrite(t, b, durable.AtticID("k"), name); removed {
+				overwrite(t, b, durable.AtticID("k"), name)
+				if removed {
 					must(t, b.Delete(ctx, durable.AtticID("k"), []string{name}))
 				}
 				must(t, owner.Checkpoint(ctx, 8, strings.NewReader(alphabet)))
 				before := atticObjects(t, b)
-				if _ = store.Sweep(ctx); !slices.Equal(atticObjects(t, b), before) {
+				_ = store.Sweep(ctx)
+				if !slices.Equal(atticObjects(t, b), before) {
 					t.Errorf("%s: Sweep left %v of %v", name, atticObjects(t, b), before)
 				}
 				wantError(t, store.Verify(ctx, nil), durable.ErrDamaged)
 				wantAt(t, store, second(7), letters(7))
 				time.Sleep(2 * retention)
-				if must(t, errors.Join(store.Sweep(ctx), store.Verify(ctx, nil))); len(atticObjects(t, b)) > 0 {
+				must(t, errors.Join(store.Sweep(ctx), store.Verify(ctx, nil)))
+				if len(atticObjects(t, b)) > 0 {
 					t.Errorf("%s: %v remain", name, atticObjects(t, b))
 				}
 			})
@@ -484,7 +488,8 @@ func TestAReaderDoesNotSkipAnImport(t *testing.T) {
 				Apply:   func(_ uint64, record []byte) error { return errorOf(got.Write(record)) },
 				Restore: func(r io.Reader) error { return errorOf(io.Copy(&got, r)) },
 			})
-			if more = reached(); err != nil || got.String() != "" && got.String() != "imported+a" {
+			more = reached()
+			if err != nil || got.String() != "" && got.String() != "imported+a" {
 				t.Errorf("step %d: exported %q, %v", step, &got, err)
 			}
 		}
@@ -515,7 +520,8 @@ func TestFindingAPointReadsFewChapters(t *testing.T) {
 		for n := 1; n <= chapters; n += 15 {
 			for _, at := range []durable.Point{second(float64(n) + 0.5), mark(fmt.Sprint("1-", n))} {
 				var c counted
-				if wantAt(t, durable.New(c.on(b)), at, strings.Join(repeat(n), " ")); c.calls["all"] > 24 {
+				wantAt(t, durable.New(c.on(b)), at, strings.Join(repeat(n), " "))
+				if c.calls["all"] > 24 {
 					t.Errorf("at %v: %v", at, c.calls)
 				}
 			}

@@ -122,7 +122,8 @@ func (a *actor) Swap(_ context.Context, id, old string, data []byte) (string, er
 		if string(a.heads[id]) != old {
 			return durable.ErrConflict
 		}
-		if a.heads[id] = data; id == scenario.ID("k") {
+		a.heads[id] = data
+		if id == scenario.ID("k") {
 			a.swapped(durable.PeekHead(id, data))
 		}
 		return nil
@@ -140,7 +141,8 @@ func (a *actor) swapped(seal, tail uint64) {
 	}
 	if n := len(a.timeline) - 1; n >= 0 && strings.HasPrefix(a.timeline[n].segment, fmt.Sprintf("log-%d-", a.tail)) {
 		if m := a.timeline[n]; !a.saw[m.segment] && (a.restoring && !m.acked || !a.restoring && !slices.Equal(a.state, m.state)) {
-			if m.dropped, a.timeline = true, a.timeline[:n]; m.acked || m.exported {
+			m.dropped, a.timeline = true, a.timeline[:n]
+			if m.acked || m.exported {
 				a.t.Errorf("epoch %d dropped %+v", a.epoch, m)
 			}
 			a.count["excluded writes"]++
@@ -162,7 +164,8 @@ func (a *actor) Put(_ context.Context, id, name string, data []byte) error {
 		if a.objects[id] == nil {
 			a.objects[id] = map[string][]byte{}
 		}
-		if a.objects[id][name] = data; m != nil && m.segment == "" && strings.HasPrefix(name, "log-") {
+		a.objects[id][name] = data
+		if m != nil && m.segment == "" && strings.HasPrefix(name, "log-") {
 			m.segment, m.time, m.dropped = name, a.lastNow, a.tail != a.epoch
 			if m.dropped {
 				a.count["late writes"]++
@@ -303,7 +306,8 @@ func runHistory(t *testing.T, seed uint64, count map[string]int) {
 		}
 	}
 	start := func(a *actor, calls int, op func()) {
-		if a.busy, a.countdown = true, 0; r.IntN(3) == 0 {
+		a.busy, a.countdown = true, 0
+		if r.IntN(3) == 0 {
 			a.countdown = 1 + r.IntN(calls)
 			a.fault = []string{"pause before", "pause before", "pause after", "pause after", "fail", "lost", "late", "kill"}[r.IntN(8)]
 		}
@@ -351,7 +355,8 @@ func runHistory(t *testing.T, seed uint64, count map[string]int) {
 			start(owner, 2, func() {
 				owner.writing = m
 				if _, err := owner.log.Append(ctx, []byte(record)); err == nil {
-					if m.acked = true; m.dropped {
+					m.acked = true
+					if m.dropped {
 						t.Errorf("%s was acknowledged and dropped", record)
 					}
 					p.note("appends")
@@ -373,7 +378,8 @@ func runHistory(t *testing.T, seed uint64, count map[string]int) {
 				if errors.Is(err, durable.ErrCheckpointRequired) {
 					err = owner.log.Checkpoint(ctx, uint64(seq), owner.state[:seq].Snapshot())
 				}
-				if p.note(fmt.Sprint("checkpoint ok=", err == nil)); err != nil && !errors.Is(err, durable.ErrBroken) {
+				p.note(fmt.Sprint("checkpoint ok=", err == nil))
+				if err != nil && !errors.Is(err, durable.ErrBroken) {
 					owners = slices.DeleteFunc(owners, func(a *actor) bool { return a == owner && layer }) // its base is unknown
 				}
 			})
@@ -401,13 +407,15 @@ func runHistory(t *testing.T, seed uint64, count map[string]int) {
 			lease := scenario.Lease(t, a.epoch)
 			start(a, 40, func() {
 				info, err := a.store.RestoreAt(ctx, "k", lease, durable.Point{Time: tick(at)})
-				if p.note(fmt.Sprint("restore ok=", err == nil)); err == nil && p.tail == a.epoch && len(p.timeline) > 1 && p.timeline[0] == first {
+				p.note(fmt.Sprint("restore ok=", err == nil))
+				if err == nil && p.tail == a.epoch && len(p.timeline) > 1 && p.timeline[0] == first {
 					want, since := p.timeline[len(p.timeline)-2].state, a.lastNow
 					undo = append(undo, func(b *actor) {
 						var got scenario.State
 						_, err := b.store.ExportAt(ctx, "k", durable.Point{Bookmark: info.Undo}, got.Options())
 						if since > b.lastNow-retained && len(p.timeline) > 0 && p.timeline[0] == first && !errors.Is(err, durable.ErrUndecided) {
-							if p.note("undos"); err != nil || !slices.Equal(got, want) {
+							p.note("undos")
+							if err != nil || !slices.Equal(got, want) {
 								t.Errorf("undo gave %v, %v, want %v", got, err, want)
 							}
 						}

@@ -153,7 +153,8 @@ func updateRecord[R record](ctx context.Context, k keyStore, change func(*R) err
 		}
 		limited, cancel := context.WithTimeout(ctx, firstTimeout(attempt == 0))
 		_, err = k.backend.Swap(limited, k.id, version, encodeRecord(k.id, r))
-		if cancel(); err == nil {
+		cancel()
+		if err == nil {
 			return r, nil
 		}
 		if attempt == 0 {

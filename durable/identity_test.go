@@ -138,7 +138,8 @@ func TestConcurrentBindsChooseOneStore(t *testing.T) {
 			}
 			replicas.Wait()
 			counts := []int32{bound[0].Load(), bound[1].Load(), bound[2].Load()}
-			if slices.Sort(counts); counts[1] > 0 || latency < time.Second && counts[2] != 2 {
+			slices.Sort(counts)
+			if counts[1] > 0 || latency < time.Second && counts[2] != 2 {
 				t.Errorf("replicas bound per store: %v", counts)
 			}
 			must(t, durable.New(backends[0]).Adopt(t.Context(), cluster, "notes"))

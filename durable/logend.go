@@ -16,7 +16,8 @@ func (k keyStore) findEnd(ctx context.Context, h head, lag uint64, see func(o ob
 			return 0, fmt.Errorf("list segments: %w", err)
 		}
 		if o, ok := parseObject(name); ok {
-			if see(o, name); o.number >= end && o == h.segment(o.number) {
+			see(o, name)
+			if o.number >= end && o == h.segment(o.number) {
 				end = o.number + 1
 			}
 		}

@@ -149,7 +149,8 @@ func (c *claim) publish(ctx context.Context, old string, h head) (string, error)
 		check.Go(func() { _, idErr = c.store.checkIdentity(ctx) })
 	}
 	if !c.named && !h.empty() {
-		if err = c.writeName(ctx, c.want); c.hasLog {
+		err = c.writeName(ctx, c.want)
+		if c.hasLog {
 			err = nil // the key stays readable on a full disk, and the next Open tries again
 		}
 	}

@@ -164,7 +164,8 @@ func TestSweepCost(t *testing.T) {
 		const journals = 1
 		ctx, b, lease := t.Context(), memory(), scenario.Lease(t, 2)
 		for i := range live + erased {
-			if write(t, durable.New(b), fmt.Sprint(i), lease, "a"); i >= live {
+			write(t, durable.New(b), fmt.Sprint(i), lease, "a")
+			if i >= live {
 				must(t, durable.New(b).Erase(ctx, fmt.Sprint(i), lease))
 			}
 		}

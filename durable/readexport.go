@@ -133,7 +133,8 @@ func (sp *spool) records() iter.Seq2[segment, error] {
 			if sp.upTo != 0 && sp.upTo < s.lastSeq() {
 				s.records = s.records[:sp.upTo+1-s.firstSeq]
 			}
-			if s.time = 0; !yield(s.after(sp.head.snapshot.seq), nil) {
+			s.time = 0
+			if !yield(s.after(sp.head.snapshot.seq), nil) {
 				return
 			}
 		}

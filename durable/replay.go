@@ -139,7 +139,8 @@ func (r *snapshotReader) Read(p []byte) (int, error) {
 		r.unread, r.err = part.payload[min(r.at.Offset, uint64(len(part.payload))):], part.err
 	}
 	n := copy(p, r.unread)
-	if r.unread = r.unread[n:]; r.err == nil {
+	r.unread = r.unread[n:]
+	if r.err == nil {
 		r.at.Offset += uint64(n)
 		r.options.progress(r.at)
 	}

@@ -204,7 +204,8 @@ func (s *Store) replay(ctx context.Context, key string, options Options) (Positi
 		if err != errOutrun {
 			return Position{}, err
 		}
-		if options.Resume = nowhere; at != (position{}) {
+		options.Resume = nowhere
+		if at != (position{}) {
 			options.Resume = r.head.position(id.ID, at)
 		}
 	}

@@ -54,7 +54,8 @@ func (l *Log) SnapshotEnd(ctx context.Context, n int) ([]byte, error) {
 		parts := l.store.fetchParts(ctx, s, part-1)
 		last := parts.next()
 		end = slices.Concat(last.payload[max(0, len(last.payload)+len(end)-n):], end)
-		if parts.stop(); last.err != nil {
+		parts.stop()
+		if last.err != nil {
 			return nil, opError("read the snapshot of", l.key, last.err)
 		}
 	}

@@ -26,7 +26,8 @@ type mirror struct {
 func (m *mirror) options() durable.Options {
 	m.read = nil
 	add := func(record string) {
-		if m.read = append(m.read, record); !slices.Contains(m.records, record) {
+		m.read = append(m.read, record)
+		if !slices.Contains(m.records, record) {
 			m.records = append(m.records, record)
 		}
 	}
@@ -121,7 +122,8 @@ func TestResumeInAnotherHistory(t *testing.T) {
 	} {
 		b, kept := memory(), new(mirror)
 		kept.tenure(t, b, 1, "a b", nil)
-		if kept.tenure(t, change(b), 4, "", nil); slices.Contains(kept.records, "b") {
+		kept.tenure(t, change(b), 4, "", nil)
+		if slices.Contains(kept.records, "b") {
 			t.Errorf("%s: the state is %q", name, kept.records)
 		}
 	}
@@ -179,7 +181,8 @@ func TestExtendLimits(t *testing.T) {
 	wantError(t, log.Extend(t.Context(), 256, strings.NewReader("")), durable.ErrCheckpointRequired)
 	wantError(t, log.Extend(t.Context(), 256, nil), tenure.ErrInvalid)
 	cold := new(mirror)
-	if cold.tenure(t, b, 3, "=all", nil); !slices.Equal(cold.records, m.records) {
+	cold.tenure(t, b, 3, "=all", nil)
+	if !slices.Equal(cold.records, m.records) {
 		t.Errorf("read %q", cold.records)
 	}
 	if names := scenario.Objects(t, b, "k"); len(names) != 1 {
@@ -206,12 +209,14 @@ func TestExtendFailsAtEveryStep(t *testing.T) {
 				calls.Store(0)
 				_ = log.Extend(t.Context(), 3, strings.NewReader("c "))
 				failed = calls.Swap(-1<<30) >= step
-				if add(t, log, "d"); variant&2 != 0 {
+				add(t, log, "d")
+				if variant&2 != 0 {
 					must(t, log.Extend(t.Context(), 4, strings.NewReader("c d ")))
 				}
 				must(t, durable.New(b).Sweep(t.Context()))
 				cold := new(mirror)
-				if cold.tenure(t, b, 3, "", nil); strings.Join(cold.records, " ") != "a b c d" {
+				cold.tenure(t, b, 3, "", nil)
+				if strings.Join(cold.records, " ") != "a b c d" {
 					t.Errorf("after a failure at call %d: %q", step, cold.records)
 				}
 			})

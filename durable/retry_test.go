@@ -84,7 +84,8 @@ func TestHungSnapshotReadIsRepeated(t *testing.T) {
 			}
 			return call()
 		})
-		if must(t, history.Run(b, 2, "oa")); hangs != 1 {
+		must(t, history.Run(b, 2, "oa"))
+		if hangs != 1 {
 			t.Error("no read hung")
 		}
 	})
@@ -148,7 +149,8 @@ func TestEveryCallHasADeadline(t *testing.T) {
 			if err == nil {
 				_, err = log.Append(t.Context(), nil)
 			}
-			if wantError(t, err, context.DeadlineExceeded); time.Since(start) > 2*time.Minute {
+			wantError(t, err, context.DeadlineExceeded)
+			if time.Since(start) > 2*time.Minute {
 				t.Errorf("a hung %s took %v", method, time.Since(start))
 			}
 		})
@@ -215,7 +217,8 @@ func TestHungLargeWriteIsRepeatedEarly(t *testing.T) {
 			b.inject(func(ctx context.Context, name string, call func() error) error {
 				if strings.HasPrefix(name, "Put") && len(attempts) > 0 {
 					err := wait(ctx, attempts[0])
-					if attempts = attempts[1:]; err != nil {
+					attempts = attempts[1:]
+					if err != nil {
 						return err
 					}
 				}

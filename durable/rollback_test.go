@@ -81,7 +81,8 @@ func TestRollbackDuringAnOpenIsNotAGap(t *testing.T) {
 		t.Errorf("Open returned %v, want the report of a rollback", err)
 	}
 	next := new(mirror)
-	if next.tenure(t, b, 5, "", nil); !slices.Equal(next.records, []string{"a"}) {
+	next.tenure(t, b, 5, "", nil)
+	if !slices.Equal(next.records, []string{"a"}) {
 		t.Errorf("the next owner has %q, want the record from before the rollback", next.records)
 	}
 }
@@ -114,7 +115,8 @@ func TestRollbackDuringACheckpoint(t *testing.T) {
 					t.Errorf("the log is whole after a rollback from call %d to call %d, but: %v", from, to, err)
 				}
 				cold := new(mirror)
-				if cold.tenure(t, b, 4, "", nil); strings.Join(cold.records, " ") != "a b c" {
+				cold.tenure(t, b, 4, "", nil)
+				if strings.Join(cold.records, " ") != "a b c" {
 					t.Errorf("after a rollback from call %d to call %d: %q", from, to, cold.records)
 				}
 			})
@@ -143,7 +145,8 @@ func TestCleanupAfterARollback(t *testing.T) {
 	}
 	wantError(t, errorOf(tryOpen(t, b, 2, options)), durable.ErrSealed)
 	cold := new(mirror)
-	if cold.tenure(t, b, 3, "", nil); strings.Join(cold.records, " ") != "a b" {
+	cold.tenure(t, b, 3, "", nil)
+	if strings.Join(cold.records, " ") != "a b" {
 		t.Errorf("read %q", cold.records)
 	}
 }
@@ -182,7 +185,8 @@ func TestOwnerNoticesAnOlderSnapshot(t *testing.T) {
 
 		// The failed append has left a gap, and the error names the remedy.
 		_, err = tryOpen(t, b, 2, new(mirror).options())
-		if wantError(t, err, durable.ErrDamaged); !strings.Contains(err.Error(), "--up-to 2'") {
+		wantError(t, err, durable.ErrDamaged)
+		if !strings.Contains(err.Error(), "--up-to 2'") {
 			t.Fatal(err)
 		}
 		must(t, errorOf(s.Restore(t.Context(), "k", scenario.Lease(t, 3), s, 2)))
@@ -238,7 +242,8 @@ func TestReplayResumesWithinASnapshot(t *testing.T) {
 	options.Progress = func(p durable.Position) { options.Resume = p }
 	options.Restore = func(r io.Reader) error {
 		next, err := io.ReadAll(io.LimitReader(r, 3))
-		if state = append(state, next...); len(next) == 3 {
+		state = append(state, next...)
+		if len(next) == 3 {
 			return context.Canceled
 		}
 		return err
@@ -287,7 +292,8 @@ func TestLostKeyIsReported(t *testing.T) {
 				s := durable.New(b)
 				write(t, s, "another", scenario.Lease(t, 1))
 				rollBack := b.save(t)
-				if kept.tenure(t, b, 1, "a", nil); erased {
+				kept.tenure(t, b, 1, "a", nil)
+				if erased {
 					must(t, s.Erase(t.Context(), "k", scenario.Lease(t, 2)))
 				} else {
 					rollBack()
@@ -309,11 +315,13 @@ func TestResumedStateRepairsAGap(t *testing.T) {
 	kept.position = log.Position()
 	s := durable.New(b)
 	log, err := s.Open(t.Context(), "k", scenario.Lease(t, 2), kept.options())
-	if must(t, err); !log.HasGap() {
+	must(t, err)
+	if !log.HasGap() {
 		t.Error("Open missed the gap")
 	}
 	wantRollbackReported(t, s, true)
-	if must(t, log.Checkpoint(t.Context(), 3, strings.NewReader("a b c"))); log.HasGap() {
+	must(t, log.Checkpoint(t.Context(), 3, strings.NewReader("a b c")))
+	if log.HasGap() {
 		t.Error("the gap remains after a checkpoint")
 	}
 	wantRecords(t, b, 3, "a", "b", "c")

@@ -108,7 +108,8 @@ func (s *Store) readAll(ctx context.Context, op string, report func(KeyInfo), re
 			return fmt.Errorf("durable: %s: %w", op, err)
 		}
 		info.Erased = info.Erased && info.Err == nil
-		if failed.add(info.Err); report != nil && !info.Erased {
+		failed.add(info.Err)
+		if report != nil && !info.Erased {
 			report(info)
 		}
 	}

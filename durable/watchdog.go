@@ -31,7 +31,8 @@ func callWithin(ctx context.Context, timeout time.Duration, call func(context.Co
 		w.timer.Reset(timeout)
 	}
 	err = call(w.limited)
-	if cancelled = w.limited.Err() != nil; !w.timer.Stop() {
+	cancelled = w.limited.Err() != nil
+	if !w.timer.Stop() {
 		w.limited = nil
 	}
 	return cancelled, err

@@ -57,7 +57,8 @@ func (w *world) balance(ring []*replica, gap time.Duration, choose func([]*repli
 			w.Errorf("%s via %s: %d %s", w.names[i], at.name, status, body)
 		}
 		b.guard.Lock()
-		if b.sent++; body != "hello at "+at.name {
+		b.sent++
+		if body != "hello at "+at.name {
 			b.forwarded++
 		}
 		b.guard.Unlock()
@@ -159,7 +160,8 @@ func TestRandomBalancerMovesNothing(t *testing.T) {
 		inWorld(t, 2, 20, func(w *world) { w.change = withAffinity }, func(w *world, all []*replica) {
 			b, stop := w.balance(all, gap, atRandom())
 			defer stop()
-			if time.Sleep(5 * time.Minute); w.count() != len(w.names) {
+			time.Sleep(5 * time.Minute)
+			if w.count() != len(w.names) {
 				w.Errorf("with a request every %v, %d tenants have moved", gap, w.count()-len(w.names))
 			}
 			b.use(append(all, w.join("r3"))...)
@@ -173,7 +175,8 @@ func TestPlannerBalancesAgainWhenTheHashIsGone(t *testing.T) {
 	inWorld(t, 3, 30, onDemand(fleet.Demand{}, withAffinity), func(w *world, all []*replica) {
 		_, stop := w.balance(all[:1], 3*time.Second, byHash)
 		time.Sleep(3 * fleet.DefaultQuiet)
-		if stop(); w.loads()["r1"] != 30 {
+		stop()
+		if w.loads()["r1"] != 30 {
 			w.Errorf("the planner has moved tenants away from their requests: %v", w.loads())
 		}
 		_, stop = w.balance(all, 3*time.Second, atRandom())
@@ -187,7 +190,8 @@ func TestPlannerBalancesAgainWhenRequestsStop(t *testing.T) {
 	inWorld(t, 2, 10, func(w *world) { w.change = withAffinity }, func(w *world, all []*replica) {
 		_, stop := w.balance(all[:1], 3*time.Second, byHash)
 		time.Sleep(time.Minute)
-		if stop(); w.loads()["r1"] != 10 {
+		stop()
+		if w.loads()["r1"] != 10 {
 			w.Errorf("the tenants have not followed their requests: %v", w.loads())
 		}
 		time.Sleep(8 * fleet.DefaultQuiet)
@@ -206,7 +210,8 @@ func TestTenantDoesNotChaseConnections(t *testing.T) {
 		defer stop()
 		time.Sleep(4 * time.Minute)
 		before := w.count()
-		if time.Sleep(10 * time.Minute); w.count()-before > 2*len(w.names) {
+		time.Sleep(10 * time.Minute)
+		if w.count()-before > 2*len(w.names) {
 			w.Errorf("%d tenants moved %d times in 10 minutes; want at most twice each", len(w.names), w.count()-before)
 		}
 	})
@@ -218,7 +223,8 @@ func TestTenantsDoNotFollowToAnUnfitReplica(t *testing.T) {
 		time.Sleep(time.Second)
 		b, stop := w.balance(all[:1], 3*time.Second, byHash)
 		defer stop()
-		if time.Sleep(2 * time.Minute); w.loads()["r1"] > 0 || w.count() != len(w.names) {
+		time.Sleep(2 * time.Minute)
+		if w.loads()["r1"] > 0 || w.count() != len(w.names) {
 			w.Errorf("with r1 cordoned, %d tenants have moved: %v", w.count()-len(w.names), w.loads())
 		}
 		w.must(fleet.Uncordon(w.Context(), w.store, "books", "r1"))
@@ -244,7 +250,8 @@ func TestTenantsBackOffFromAReplicaThatCannotOpenThem(t *testing.T) {
 		defer stop()
 		time.Sleep(10 * time.Minute)
 		failures.Store(0)
-		if time.Sleep(10 * time.Minute); failures.Load() > 3*4 {
+		time.Sleep(10 * time.Minute)
+		if failures.Load() > 3*4 {
 			w.Errorf("4 tenants failed to open %d times in 10 minutes", failures.Load())
 		}
 	})
@@ -261,7 +268,8 @@ func TestTenantsReturnAfterACrash(t *testing.T) {
 		defer stop()
 		time.Sleep(5 * time.Second)
 		b.use(w.join("r1"), all[1], all[2])
-		if time.Sleep(30 * time.Second); w.loads()["r1"] > 0 {
+		time.Sleep(30 * time.Second)
+		if w.loads()["r1"] > 0 {
 			w.Errorf("tenants have moved to a replica that has just crashed: %v", w.loads())
 		}
 		time.Sleep(time.Minute)

@@ -44,7 +44,8 @@ func (a *agenda) configure(c *fleet.Config[*book]) {
 	}
 	c.NextAlarm = func(_ context.Context, b *book) (next time.Time, err error) {
 		err = a.change(b, func(pending []time.Time) []time.Time {
-			if a.reads++; len(pending) > 0 {
+			a.reads++
+			if len(pending) > 0 {
 				next = slices.MinFunc(pending, time.Time.Compare)
 			}
 			return pending
@@ -155,13 +156,15 @@ func TestAlarmAwakeAndAsleep(t *testing.T) {
 			w.must(a.set(all[0], tenant, -time.Millisecond, time.Second+time.Microsecond, time.Minute, 5*time.Minute))
 		}
 		time.Sleep(30 * time.Second)
-		if w.expectHints(2); w.records("t/") != 0 {
+		w.expectHints(2)
+		if w.records("t/") != 0 {
 			w.Error("a pending alarm keeps its tenant awake")
 		}
 		time.Sleep(5 * time.Minute)
 		a.expect(w, "ann", 4, promptly)
 		a.expect(w, longest, 4, promptly)
-		if w.expectHints(0); w.records("t/") != 0 {
+		w.expectHints(0)
+		if w.records("t/") != 0 {
 			w.Error("a tenant stays awake after its alarm")
 		}
 	})
@@ -187,7 +190,8 @@ type hintWrites struct {
 
 func (h hintWrites) Acquire(ctx context.Context, req tenure.AcquireRequest) []tenure.Result {
 	if req.Owner == "books" && strings.HasPrefix(req.Asks[0].Key, "books/alarm/") {
-		if h.count.Add(1); h.refuse.Load() {
+		h.count.Add(1)
+		if h.refuse.Load() {
 			return []tenure.Result{{Err: &tenure.UnavailableError{Reason: "refused by the test"}}}
 		}
 	}
@@ -214,7 +218,8 @@ func TestPostponingAnAlarmCostsNoCommit(t *testing.T) {
 		w.expectHints(1)
 		opened := w.count()
 		time.Sleep(time.Minute)
-		if a.expect(w, "ann", 1, promptly); w.count() != opened+1 {
+		a.expect(w, "ann", 1, promptly)
+		if w.count() != opened+1 {
 			w.Errorf("%d wakes, want 1", w.count()-opened)
 		}
 
@@ -333,7 +338,8 @@ func TestConcurrentRequestsShareNextAlarm(t *testing.T) {
 			requests.Go(func() { all[0].expect("ann", 200) })
 		}
 		requests.Wait()
-		if a.mu.Lock(); a.reads > 5 {
+		a.mu.Lock()
+		if a.reads > 5 {
 			w.Errorf("%d calls of NextAlarm, want at most 5", a.reads)
 		}
 		a.mu.Unlock()
@@ -364,7 +370,8 @@ func TestFailingAlarmBacksOffAndIsNeverDropped(t *testing.T) {
 				if name == "error" && !testing.Short() {
 					wait, want = 3*time.Hour, 14 // 13 attempts in the first 68 minutes, and then one per hour
 				}
-				if time.Sleep(wait); attempts.Load() != want {
+				time.Sleep(wait)
+				if attempts.Load() != want {
 					w.Errorf("%d attempts in %v, want %d", attempts.Load(), wait, want)
 				}
 				w.expectAlarmProblem(all[0], true)
@@ -481,7 +488,8 @@ func TestDeleteRemovesAlarms(t *testing.T) {
 		}
 		w.expectHints(0)
 		opened := w.count()
-		if time.Sleep(3 * time.Minute); w.count() != opened {
+		time.Sleep(3 * time.Minute)
+		if w.count() != opened {
 			w.Error("a deleted tenant was woken")
 		}
 	})
@@ -574,7 +582,8 @@ func TestAlarmsUnderRandomFaults(t *testing.T) {
 							return a.change(b, func(pending []time.Time) []time.Time { return append(pending, due) })
 						})
 					})
-					if mu.Lock(); err == nil {
+					mu.Lock()
+					if err == nil {
 						acknowledged[tenant] = append(acknowledged[tenant], due)
 					}
 					mu.Unlock()
@@ -588,7 +597,8 @@ func TestAlarmsUnderRandomFaults(t *testing.T) {
 			firings := a.firings(tenant)
 			a.expect(w, tenant, len(firings), 3*time.Minute)
 			for _, due := range times {
-				if count++; !slices.ContainsFunc(firings, func(f firing) bool { return f.due.Equal(due) }) {
+				count++
+				if !slices.ContainsFunc(firings, func(f firing) bool { return f.due.Equal(due) }) {
 					w.Errorf("%s lost the alarm of %v", tenant, due)
 				}
 			}

@@ -43,7 +43,8 @@ func TestAlarmInBatches(t *testing.T) {
 			owner := w.ownerOf("ann")
 			w.openTime = 200 * time.Millisecond
 			time.Sleep(time.Minute + within)
-			if a.expect(w, "ann", batches, within); w.count() != 2 {
+			a.expect(w, "ann", batches, within)
+			if w.count() != 2 {
 				w.Errorf("the tenant was opened %d times, want 2", w.count())
 			}
 			w.expectAlarmProblem(all[0], false)
@@ -60,7 +61,8 @@ func TestAlarmWithoutProgressIsReportedAndSlowsDown(t *testing.T) {
 		w.expectAlarmProblem(all[0], true)
 		time.Sleep(9 * time.Minute)
 		before := calls.Load()
-		if time.Sleep(time.Minute); calls.Load()-before < 5 || calls.Load()-before > 15 {
+		time.Sleep(time.Minute)
+		if calls.Load()-before < 5 || calls.Load()-before > 15 {
 			w.Errorf("%d calls in the eleventh minute, want about 10", calls.Load()-before)
 		}
 		w.must(a.set(all[0], "ann"))
@@ -88,7 +90,8 @@ func TestOldFailureDoesNotDelayNewWork(t *testing.T) {
 				for _, wait := range []time.Duration{time.Second, 20 * time.Minute} {
 					time.Sleep(wait)
 					due := time.Now()
-					if time.Sleep(13 * time.Second); last.Load().Before(due) {
+					time.Sleep(13 * time.Second)
+					if last.Load().Before(due) {
 						w.Errorf("work that is due %v after a request is more than 13 s late", wait)
 					}
 				}
@@ -136,7 +139,8 @@ func TestAlarmTimeout(t *testing.T) {
 				if !hung.CompareAndSwap(nil, b) {
 					return alarm(ctx, b)
 				}
-				if <-ctx.Done(); ignoresContext {
+				<-ctx.Done()
+				if ignoresContext {
 					time.Sleep(90 * time.Second)
 				}
 				return nil
@@ -150,7 +154,8 @@ func TestBackoffSurvivesTheReopeningOfAListedTenant(t *testing.T) {
 	var calls atomic.Int32
 	withAlarms(t, func(w *world, all []*replica, a *agenda) {
 		w.must(a.set(all[0], "ann", time.Second))
-		if time.Sleep(5 * time.Minute); calls.Load() != 9 {
+		time.Sleep(5 * time.Minute)
+		if calls.Load() != 9 {
 			w.Errorf("%d calls in 5 minutes, want 9", calls.Load())
 		}
 		w.expectAlarmProblem(all[0], true)
@@ -180,7 +185,8 @@ func TestJobsAreRequestsOfTheirOwn(t *testing.T) {
 		w.expectMetrics(owner, "tenure_fleet_job_seconds_count 7", "tenure_fleet_job_failures_total 1")
 		failure.Store(nil)
 		all[0].expect("ann", 200)
-		if time.Sleep(10 * time.Second); len(all[0].Status().Problems) > 0 {
+		time.Sleep(10 * time.Second)
+		if len(all[0].Status().Problems) > 0 {
 			w.Errorf("problems remain: %+v", all[0].Status().Problems)
 		}
 	}, func(c *fleet.Config[*book]) {
@@ -222,7 +228,8 @@ func TestWaitingJobDoesNotWakeADeletedTenant(t *testing.T) {
 		w.must(a.set(all[0], "ann", time.Second))
 		time.Sleep(1100 * time.Millisecond)
 		w.must(all[0].remove("ann"))
-		if time.Sleep(time.Minute); ran.Load() != 1 || done.Load() != 3 || w.count() != 1 {
+		time.Sleep(time.Minute)
+		if ran.Load() != 1 || done.Load() != 3 || w.count() != 1 {
 			w.Errorf("%d jobs ran, %d are done, and the tenant was opened %d times", ran.Load(), done.Load(), w.count())
 		}
 	}, func(c *fleet.Config[*book]) {

@@ -47,7 +47,8 @@ func TestBackgroundJobEvictsNoActiveTenant(t *testing.T) {
 			}
 			for i := range 11 {
 				name := fmt.Sprint("active-", i)
-				if r.expect(name, 200); opens[name] != 1 {
+				r.expect(name, 200)
+				if opens[name] != 1 {
 					t.Errorf("%s was opened %d times", name, opens[name])
 				}
 			}

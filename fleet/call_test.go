@@ -258,7 +258,8 @@ func TestNoPublicRequestMakesACall(t *testing.T) {
 					t.Fatal(err)
 				}
 				body, _ := io.ReadAll(response.Body)
-				if response.Body.Close(); string(body) != "public" {
+				response.Body.Close()
+				if string(body) != "public" {
 					t.Errorf("through %s: %s", host, body)
 				}
 			}
@@ -318,7 +319,8 @@ func TestCallsFollowADrain(t *testing.T) {
 		if err := a.Drain(t.Context()); err != nil {
 			t.Error(err)
 		}
-		if callers.Wait(); runs.Load() != acks.Load() {
+		callers.Wait()
+		if runs.Load() != acks.Load() {
 			t.Errorf("%d runs for %d results", runs.Load(), acks.Load())
 		}
 	})

@@ -90,7 +90,8 @@ func TestDrainAvoidsUnreachableNewcomer(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		all[2].leave()
 		time.Sleep(time.Second)
-		if w.spread(2); w.loads()["deaf"] > 0 {
+		w.spread(2)
+		if w.loads()["deaf"] > 0 {
 			t.Errorf("loads are %v", w.loads())
 		}
 	})
@@ -289,7 +290,8 @@ func TestQuarantine(t *testing.T) {
 				expect(5)
 				p.cured.Store(true)
 				w.must(fleet.Unquarantine(w.Context(), w.store, "books", w.names[0]))
-				if time.Sleep(20 * time.Second); w.total() != 12 || w.records("trial/") != 0 {
+				time.Sleep(20 * time.Second)
+				if w.total() != 12 || w.records("trial/") != 0 {
 					t.Errorf("%d open, %d trial keys", w.total(), w.records("trial/"))
 				}
 			})

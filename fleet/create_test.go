@@ -154,7 +154,8 @@ func TestDeleteTenantFailures(t *testing.T) {
 			if !strings.Contains(fmt.Sprint(err), c.want) || c.is != nil && !errors.Is(err, c.is) {
 				t.Errorf("got %v, want %q", err, c.want)
 			}
-			if time.Sleep(time.Second); w.records("order/") != 0 {
+			time.Sleep(time.Second)
+			if w.records("order/") != 0 {
 				t.Error("the order remains")
 			}
 		})
@@ -173,7 +174,8 @@ func TestWithdrawnOrderErasesNothing(t *testing.T) {
 		time.Sleep(1500 * time.Millisecond) // the replica has closed the tenant, and is about to get a new epoch
 		w.must(w.store.Release(w.Context(), tenure.ReleaseRequest{Owner: "books", Endings: []tenure.Ending{{Key: order.Key, RequestID: "x"}}})[0].Err)
 		time.Sleep(10 * time.Second)
-		if all[0].delay(0, 0); w.total() != 0 {
+		all[0].delay(0, 0)
+		if w.total() != 0 {
 			t.Fatal("the replica has not begun the deletion")
 		}
 		v.expect(all[0], "account")

@@ -126,7 +126,8 @@ func (s *crashSite) test(w *world, all []*replica) {
 	for _, name := range w.names {
 		w.must(all[0].use(name, noWork))
 	}
-	if s.armed.Store(true); s.listed && s.in == "Open" {
+	s.armed.Store(true)
+	if s.listed && s.in == "Open" {
 		w.ownerOf("culprit").breakTenant("culprit")
 	} else if s.in == "Open" {
 		w.ownerOf("culprit").leave()
@@ -145,7 +146,8 @@ func (s *crashSite) test(w *world, all []*replica) {
 	}
 	watch(time.Hour, func(quarantined bool) bool { return quarantined || s.crashes.Load() > 4 })
 	found, at := s.crashes.Load(), time.Now()
-	if w.Logf("%d crashes", found); found > 4 || len(w.quarantinedNames()) == 0 {
+	w.Logf("%d crashes", found)
+	if found > 4 || len(w.quarantinedNames()) == 0 {
 		w.Fatalf("no quarantine after %d crashes", found)
 	}
 	// The 2 minutes count from the last trial's key, which is at most 20 s older than its crash.
@@ -168,7 +170,8 @@ func (s *crashSite) test(w *world, all []*replica) {
 	w.must(fleet.Unquarantine(w.Context(), w.store, "books", "culprit"))
 	time.Sleep(time.Second)
 	w.must(w.join("r5").use("culprit", noWork)) // a wake for an alarm ends no probation
-	if time.Sleep(2 * time.Minute); s.alarms > 0 {
+	time.Sleep(2 * time.Minute)
+	if s.alarms > 0 {
 		return
 	}
 	// A call that is running at this moment has a trial too, but not a second later.
@@ -250,7 +253,8 @@ func TestKillsDuringDifferentJobsDelayNoJob(t *testing.T) {
 		time.Sleep(15 * time.Minute)
 		w.must(keyspace.Mark(w.Context(), w.store, "books", orphan))
 		w.ownerOf(w.names[0]).leave()
-		if time.Sleep(time.Minute); time.Duration(longestDelay.Load()) > 3*time.Second {
+		time.Sleep(time.Minute)
+		if time.Duration(longestDelay.Load()) > 3*time.Second {
 			w.Errorf("an old trial has delayed a job by %v", time.Duration(longestDelay.Load()))
 		}
 	})
@@ -262,7 +266,8 @@ func TestPausedReplicaLeavesNoFailedTrial(t *testing.T) {
 	var opening atomic.Pointer[string]
 	inWorld(t, 3, 1, func(w *world) {
 		w.hangs, w.change = true, beforeOpen(func(replica, _ string) error {
-			if opening.Store(&replica); slow.Load() {
+			opening.Store(&replica)
+			if slow.Load() {
 				time.Sleep(50 * time.Second)
 				return errors.New("too late")
 			}
@@ -282,7 +287,8 @@ func TestPausedReplicaLeavesNoFailedTrial(t *testing.T) {
 		slow.Store(false)
 		paused.link.set(true)
 		w.crash(killed.name, time.Second)
-		if time.Sleep(time.Minute); len(w.quarantinedNames()) > 0 || w.total() != 1 {
+		time.Sleep(time.Minute)
+		if len(w.quarantinedNames()) > 0 || w.total() != 1 {
 			w.Errorf("quarantined %v, and %d tenants are open", w.quarantinedNames(), w.total())
 		}
 	})
@@ -294,7 +300,8 @@ func TestOverdueReplicaQuarantinesNothing(t *testing.T) {
 	var slow atomic.Bool
 	inWorld(t, 3, 1, func(w *world) {
 		w.hangs, w.change = true, beforeOpen(func(replica, _ string) error {
-			if opening.Store(&replica); slow.Load() {
+			opening.Store(&replica)
+			if slow.Load() {
 				time.Sleep(50 * time.Second)
 				return errors.New("too late")
 			}

@@ -121,7 +121,8 @@ func TestDeleteDamagedTenant(t *testing.T) {
 	inWorld(t, 2, 0, onDemand(fleet.Demand{}, v.configure), func(w *world, all []*replica) {
 		w.broken["ann"] = ""
 		all[0].expect("ann", 503)
-		if w.must(all[0].remove("ann")); v.text != "" {
+		w.must(all[0].remove("ann"))
+		if v.text != "" {
 			t.Error("the data remains")
 		}
 	})
@@ -261,7 +262,8 @@ func TestMoveRevivesNoDeletedTenant(t *testing.T) {
 		}
 		w.must(all[0].drain())
 		deletions.Wait()
-		if time.Sleep(time.Second); w.total()+w.records("t/")+w.records("move/") != 0 {
+		time.Sleep(time.Second)
+		if w.total()+w.records("t/")+w.records("move/") != 0 {
 			t.Errorf("%d tenants are open, with %d leases and %d moves", w.total(), w.records("t/"), w.records("move/"))
 		}
 	})

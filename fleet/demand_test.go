@@ -142,7 +142,8 @@ func TestDemandSleepsAndWakes(t *testing.T) {
 		if s := all[0].Status(); w.count() != 30 || s.Tenants != 30 || !s.OnDemand {
 			t.Errorf("%d opens, status %+v", w.count(), s)
 		}
-		if time.Sleep(5 * time.Second); w.total() != 1 {
+		time.Sleep(5 * time.Second)
+		if w.total() != 1 {
 			t.Errorf("%d are open, want only the busy one", w.total())
 		}
 		stop()
@@ -179,7 +180,8 @@ func TestDemandUnknownNames(t *testing.T) {
 		if took := time.Since(start); took > 100*time.Millisecond || w.records("") != before {
 			t.Errorf("took %v and left %d records", took, w.records("")-before)
 		}
-		if time.Sleep(time.Minute); opens.Load() != 1 || log.String() != "" {
+		time.Sleep(time.Minute)
+		if opens.Load() != 1 || log.String() != "" {
 			t.Errorf("%d opens, log %q", opens.Load(), log.String())
 		}
 		if status, body := all[0].post("panic"); status != 503 || strings.Contains(body, "secret") {
@@ -195,7 +197,8 @@ func TestDemandUnknownNameUnderLoad(t *testing.T) {
 		defer repeat(6, func(i int) {
 			time.Sleep(rand.N(20 * time.Millisecond))
 			began := time.Now()
-			if all[i%3].expect("gone", 404); time.Since(began) > 500*time.Millisecond {
+			all[i%3].expect("gone", 404)
+			if time.Since(began) > 500*time.Millisecond {
 				t.Errorf("the response took %v", time.Since(began))
 			}
 		})()
@@ -347,10 +350,12 @@ func TestDemandCapsBars(t *testing.T) {
 		for _, name := range w.names {
 			requests.Go(func() { all[0].expect(name, 503) })
 		}
-		if requests.Wait(); w.records("bar/") != 1000 {
+		requests.Wait()
+		if w.records("bar/") != 1000 {
 			t.Errorf("%d bars", w.records("bar/"))
 		}
-		if time.Sleep(time.Minute); all[0].Sizes() != (fleet.Sizes{Peers: 1}) {
+		time.Sleep(time.Minute)
+		if all[0].Sizes() != (fleet.Sizes{Peers: 1}) {
 			t.Errorf("left in memory: %+v", all[0].Sizes())
 		}
 	})
@@ -371,7 +376,8 @@ func TestDemandRollingRestartUnderLoad(t *testing.T) {
 				r.leave()
 				w.join(r.name)
 			}
-			if stop(); w.served < 500 || idle < time.Second && w.count() < 100 {
+			stop()
+			if w.served < 500 || idle < time.Second && w.count() < 100 {
 				t.Errorf("only %d requests and %d opens", w.served, w.count())
 			}
 		})
@@ -423,7 +429,8 @@ func TestUnlistedUnknownName(t *testing.T) {
 		w.change = func(c *fleet.Config[*book]) {
 			c.Tenants = fleet.Tenants{}
 			beforeOpen(func(_, _ string) error {
-				if opens.Add(1); !exists.Load() {
+				opens.Add(1)
+				if !exists.Load() {
 					return fleet.ErrNoTenant
 				}
 				return nil
@@ -435,12 +442,14 @@ func TestUnlistedUnknownName(t *testing.T) {
 			r.leave()
 			all[i] = w.join(r.name)
 		}
-		if time.Sleep(time.Minute); opens.Load() != 1 || len(all[0].Status().Unserved) != 0 {
+		time.Sleep(time.Minute)
+		if opens.Load() != 1 || len(all[0].Status().Unserved) != 0 {
 			t.Errorf("%d opens, status %+v", opens.Load(), all[0].Status())
 		}
 		exists.Store(true)
 		all[0].expect("ann", 200)
-		if time.Sleep(time.Minute); w.total() != 1 || w.records("retired/") != 0 {
+		time.Sleep(time.Minute)
+		if w.total() != 1 || w.records("retired/") != 0 {
 			t.Errorf("%d open, %d marks", w.total(), w.records("retired/"))
 		}
 	})

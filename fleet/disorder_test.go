@@ -91,7 +91,8 @@ func (d *disorder) note(at fleet.Cluster, tenant, what string, change func(*call
 		c = new(calls)
 		d.calls[call{at, tenant}] = c
 	}
-	if change(c); c.warming > 1 || c.opening+c.open > 1 || c.closing > c.open || c.serving > 0 && (c.open == 0 || c.closing > 0) {
+	change(c)
+	if c.warming > 1 || c.opening+c.open > 1 || c.closing > c.open || c.serving > 0 && (c.open == 0 || c.closing > 0) {
 		d.Errorf("%s of %s: %+v", what, tenant, *c)
 	}
 }
@@ -112,7 +113,8 @@ func (d *disorder) configure(c *fleet.Config[*book]) {
 		d.note(me, tenant, "Open", func(c *calls) { c.opening++ })
 		defer func() {
 			d.note(me, tenant, "Open", func(c *calls) {
-				if c.opening--; b != nil {
+				c.opening--
+				if b != nil {
 					c.open++
 				}
 			})
@@ -364,7 +366,8 @@ func (d *disorder) run(settle func()) {
 	stop()
 	asking.Wait()
 	stopCounting()
-	if d.Logf("%d healthy tenants were quarantined", len(quarantined)); len(quarantined) > maxQuarantined {
+	d.Logf("%d healthy tenants were quarantined", len(quarantined))
+	if len(quarantined) > maxQuarantined {
 		d.Errorf("want at most %d: %v", maxQuarantined, quarantined)
 	}
 	for _, r := range d.all {

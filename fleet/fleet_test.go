@@ -473,7 +473,8 @@ func restartAll(t *testing.T, number int, newFirst bool, most float64) {
 			t.Errorf("only %d requests", w.served)
 		}
 		moves := float64(w.count()-len(w.names)) / float64(len(w.names))
-		if t.Logf("%.2f moves a tenant", moves); moves > most+0.03 {
+		t.Logf("%.2f moves a tenant", moves)
+		if moves > most+0.03 {
 			t.Errorf("want %.2f", most)
 		}
 		w.spread(number)

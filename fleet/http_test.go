@@ -347,7 +347,8 @@ func doneOnce(t *testing.T) {
 			to := all[(slices.Index(all, owner)+1)%2]
 			for _, r := range all {
 				r.mux.Handle(method+" /pay", r.Handle(func(*http.Request) string { return w.names[0] }, func(_ http.ResponseWriter, req *http.Request, _ *book) error {
-					if done++; req.Header.Get("Idempotency-Key") != "k1" {
+					done++
+					if req.Header.Get("Idempotency-Key") != "k1" {
 						t.Errorf("it comes with %v", req.Header)
 					}
 					if dies {

@@ -142,7 +142,8 @@ func (m *monitor[T]) publish() {
 		case <-m.ordered:
 		case <-rotate.C:
 			series, busiest := m.meter.Rotate()
-			if loadKeys = nil; len(series) > 0 {
+			loadKeys = nil
+			if len(series) > 0 {
 				loadKeys = append(loadKeys, load.Report{Seq: seq, Series: series}.Key(prefix))
 			}
 			if len(busiest) > 0 {

@@ -71,7 +71,8 @@ func TestCloseFlushesTheLog(t *testing.T) {
 	}, func(_ *world, all []*replica) {
 		_ = all[0].Close()
 		written := log.lines.Load()
-		if time.Sleep(time.Second); written == 0 || written != log.lines.Load() {
+		time.Sleep(time.Second)
+		if written == 0 || written != log.lines.Load() {
 			t.Errorf("%d of %d lines are written when Close returns", written, log.lines.Load())
 		}
 	})

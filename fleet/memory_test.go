@@ -104,7 +104,8 @@ func (w *world) checkMemory(cluster keyspace.Lister, all []*replica, restartPaus
 				}
 			})
 		}
-		if callers.Wait(); tenth == 0 {
+		callers.Wait()
+		if tenth == 0 {
 			first = heap()
 		}
 	}

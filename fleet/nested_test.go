@@ -71,7 +71,8 @@ func TestNestedWakes(t *testing.T) {
 						}
 					})
 				}
-				if requests.Wait(); failed.Load() > 0 || time.Since(began) > 1500*time.Millisecond || outer.max() > 64*c.replicas {
+				requests.Wait()
+				if failed.Load() > 0 || time.Since(began) > 1500*time.Millisecond || outer.max() > 64*c.replicas {
 					t.Errorf("%d requests failed in %v, with up to %d concurrent callers", failed.Load(), time.Since(began), outer.max())
 				}
 			})
@@ -126,7 +127,8 @@ func TestWakesAfterOpenAreLimited(t *testing.T) {
 		for _, name := range w.names {
 			requests.Go(func() { all[0].Do(kept, name, noWork) })
 		}
-		if requests.Wait(); opens.max() != 2 || w.total() != 21 {
+		requests.Wait()
+		if opens.max() != 2 || w.total() != 21 {
 			t.Errorf("%d concurrent calls of Open, %d open", opens.max(), w.total())
 		}
 	})
@@ -176,7 +178,8 @@ func TestHungStoreGetsFewMoreCalls(t *testing.T) {
 			go all[0].post(name)
 			time.Sleep(50 * time.Millisecond)
 		}
-		if time.Sleep(time.Minute); opens.max() != fleet.DefaultMaxOpening*3/2 {
+		time.Sleep(time.Minute)
+		if opens.max() != fleet.DefaultMaxOpening*3/2 {
 			t.Errorf("%d concurrent calls of Open", opens.max())
 		}
 	})

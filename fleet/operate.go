@@ -72,7 +72,8 @@ func (m *monitor[T]) followDeletions(orders []keys.Instruction) map[string]strin
 			continue
 		}
 		d := before[order.ID]
-		if delete(before, order.ID); d == nil {
+		delete(before, order.ID)
+		if d == nil {
 			ctx, cancel := context.WithCancel(f.life)
 			d = &deletion{cancel: cancel}
 			f.work.Go(func() {
@@ -80,7 +81,8 @@ func (m *monitor[T]) followDeletions(orders []keys.Instruction) map[string]strin
 				task.Signal(m.ordered)
 			})
 		}
-		if m.deletions[order.ID] = d; d.reply.Load() != nil {
+		m.deletions[order.ID] = d
+		if d.reply.Load() != nil {
 			replies[order.ID] = load.Report{Reply: d.reply.Load()}.Key(f.keys.Reports(f.me))
 		}
 	}

@@ -145,7 +145,8 @@ func TestExistsAtTwiceItsCapacity(t *testing.T) {
 	inSite(t, fleet.Demand{Exists: exists}, 0, func(s *site) {
 		s.run(10, 0, 70)
 		_, visitors := s.run(10, 0, 70)
-		if s.requests.Wait(); visitors.served.Load() < 320*9/10 {
+		s.requests.Wait()
+		if visitors.served.Load() < 320*9/10 {
 			t.Errorf("%d of a possible 320 requests were served", visitors.served.Load())
 		}
 	})
@@ -192,7 +193,8 @@ func TestWakesBehindADeadOwner(t *testing.T) {
 		}
 		time.Sleep(time.Millisecond)
 		began := time.Now()
-		if next.expect("new", 200); time.Since(began) > 0 {
+		next.expect("new", 200)
+		if time.Since(began) > 0 {
 			t.Errorf("a wake waited for %v", time.Since(began))
 		}
 		requests.Wait()
@@ -225,7 +227,8 @@ func TestFailoverOnASlowStore(t *testing.T) {
 		all[1].kill()
 		time.Sleep(holder.DefaultTTL + time.Second)
 		w.join("r3")
-		if time.Sleep(work - 15*time.Second); w.loads()["r3"] > 0 {
+		time.Sleep(work - 15*time.Second)
+		if w.loads()["r3"] > 0 {
 			t.Errorf("tenants moved for balance during the recovery: %v", w.loads())
 		}
 		w.servedWithin(15 * time.Second)
@@ -267,7 +270,8 @@ func TestAFewHungCallsBlockNobody(t *testing.T) {
 		}
 		ctx, cancel := context.WithTimeout(w.Context(), time.Second)
 		defer cancel()
-		if _ = all[0].Drain(ctx); w.total() != 10 || time.Since(began) != time.Second {
+		_ = all[0].Drain(ctx)
+		if w.total() != 10 || time.Since(began) != time.Second {
 			t.Errorf("%d tenants are open after %v", w.total(), time.Since(began))
 		}
 	})
@@ -328,7 +332,8 @@ func TestClosingLimit(t *testing.T) {
 				cfg.Close = func(*book) error { closes.during(func() { time.Sleep(c.takes) }); return nil }
 			}
 		}, func(w *world, all []*replica) {
-			if w.must(all[0].Close()); closes.max() < c.least || closes.max() > c.most {
+			w.must(all[0].Close())
+			if closes.max() < c.least || closes.max() > c.most {
 				t.Errorf("%+v: %d concurrent calls", c, closes.max())
 			}
 		})
@@ -342,10 +347,12 @@ func TestARequestCancelsAQueuedIdleClose(t *testing.T) {
 		all[0].expect("second", 200)
 		time.Sleep(time.Minute + time.Second)
 		all[0].expect("second", 200)
-		if time.Sleep(30 * time.Second); w.count() != 2 || w.total() != 1 {
+		time.Sleep(30 * time.Second)
+		if w.count() != 2 || w.total() != 1 {
 			t.Errorf("%d opens, %d open", w.count(), w.total())
 		}
-		if time.Sleep(time.Minute); w.total() != 0 {
+		time.Sleep(time.Minute)
+		if w.total() != 0 {
 			t.Error("it never sleeps")
 		}
 	})

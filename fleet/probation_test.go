@@ -60,7 +60,8 @@ func TestQuarantineOfCrashesAfterOpen(t *testing.T) {
 						return nil
 					}
 					pending.Go(func() {
-						if time.Sleep(c.after); c.inRequest {
+						time.Sleep(c.after)
+						if c.inRequest {
 							_ = w.named(name).Do(w.Context(), tenant, crash)
 						} else {
 							_ = crash(w.Context(), nil)
@@ -92,7 +93,8 @@ func TestQuarantineOfCrashesAfterOpen(t *testing.T) {
 				expect(2)
 				cured.Store(true)
 				w.must(fleet.Unquarantine(w.Context(), w.store, "books", w.names[0]))
-				if time.Sleep(30 * time.Second); w.total() != 20 || w.records("trial/") != 0 {
+				time.Sleep(30 * time.Second)
+				if w.total() != 20 || w.records("trial/") != 0 {
 					t.Errorf("%d open, %d trial keys", w.total(), w.records("trial/"))
 				}
 			})
@@ -116,7 +118,8 @@ func TestKillsQuarantineNothing(t *testing.T) {
 			inWorld(t, 3, 12, func(w *world) { w.hangs = true }, func(w *world, _ []*replica) {
 				for i := range c.kills {
 					w.crash(c.victims[i%len(c.victims)], time.Second)
-					if time.Sleep(c.apart); w.total() != 12 || len(w.quarantinedNames()) > 0 {
+					time.Sleep(c.apart)
+					if w.total() != 12 || len(w.quarantinedNames()) > 0 {
 						t.Errorf("after kill %d: %d open, quarantined %v", i+1, w.total(), w.quarantinedNames())
 					}
 				}
@@ -133,7 +136,8 @@ func TestFrequentKillsDelayNothingWithAShortTTL(t *testing.T) {
 	}, func(w *world, all []*replica) {
 		for i := range 15 {
 			w.crash(all[i%3].name, time.Second)
-			if time.Sleep(3 * ttl); w.total() != 12 {
+			time.Sleep(3 * ttl)
+			if w.total() != 12 {
 				t.Fatalf("after kill %d: %d of 12 tenants are open", i+1, w.total())
 			}
 		}
@@ -160,7 +164,8 @@ func TestShortWakesClearATenant(t *testing.T) {
 				t.Fatalf("quarantined after %d crashes: %v", i+1, q)
 			}
 			wake()
-			if time.Sleep(20 * time.Second); w.records("probation/") != 0 {
+			time.Sleep(20 * time.Second)
+			if w.records("probation/") != 0 {
 				t.Errorf("%d probation keys remain after crash %d", w.records("probation/"), i+1)
 			}
 		}
@@ -205,7 +210,8 @@ func TestBackgroundWakesClearNoTenant(t *testing.T) {
 			w.must(entry.use(w.names[0], noWork))
 			time.Sleep(3 * time.Second)
 			w.crash(w.ownerOf(w.names[0]).name, time.Second)
-			if time.Sleep(20 * time.Second); len(w.quarantinedNames()) > 0 {
+			time.Sleep(20 * time.Second)
+			if len(w.quarantinedNames()) > 0 {
 				return
 			}
 			w.must(entry.follow(func(at *replica) error { return at.Do(fleet.Background(w.Context()), w.names[0], noWork) }))

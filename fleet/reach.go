@@ -82,7 +82,8 @@ func (f *Fleet[T]) watchReach() {
 				o.reported = true
 				f.cfg.Logger.Warn("replica is unreachable; check its server and Config.Addr", "replica", to.Replica, "addr", to.Addr, "error", errs[i])
 			}
-			if failures[owner] = o; o.reported {
+			failures[owner] = o
+			if o.reported {
 				reports = append(reports, f.keys.Unreachable(f.me, owner))
 			}
 		}

@@ -63,7 +63,8 @@ func TestSlowHandlerEvictsNoReplica(t *testing.T) {
 				w.change = func(c *fleet.Config[*book]) { c.Transport = transport(w) }
 			}, func(w *world, all []*replica) {
 				defer keepBusy(w, all)()
-				if time.Sleep(50 * time.Second); w.count() != 6 {
+				time.Sleep(50 * time.Second)
+				if w.count() != 6 {
 					t.Errorf("loads are %v after %d opens", w.loads(), w.count())
 				}
 			})

@@ -27,7 +27,8 @@ func TestReopenThatSucceedsTooLate(t *testing.T) {
 		slow.Store(true)
 		_ = all[0].use(w.names[0], func(context.Context, *book) error { return fleet.ErrBroken })
 		time.Sleep(time.Minute)
-		if all[0].expect(w.names[0], 200); w.count() != 3 || closes.Load() != 2 {
+		all[0].expect(w.names[0], 200)
+		if w.count() != 3 || closes.Load() != 2 {
 			t.Errorf("%d calls of Open, and %d of Close", w.count(), closes.Load())
 		}
 	})

@@ -47,7 +47,8 @@ func (f *Fleet[T]) watch() error {
 		if e.Kind == tenure.EventMissed {
 			return nil
 		}
-		if changes = append(changes, e); !w.More() {
+		changes = append(changes, e)
+		if !w.More() {
 			f.monitor.noteOrders(f.tenants.Observe(changes))
 			f.planner.Wake()
 			changes = changes[:0]
@@ -70,7 +71,8 @@ func (f *Fleet[T]) list(prefix string) error {
 	}
 	var hints []string
 	err := keyspace.Each(f.life, f.cfg.Cluster, prefix, func(v tenure.View) {
-		if table.List(v, now); keys.Split(v.Record.Key).Kind == keys.Alarm {
+		table.List(v, now)
+		if keys.Split(v.Record.Key).Kind == keys.Alarm {
 			hints = append(hints, v.Record.Key)
 		}
 	})

@@ -56,7 +56,8 @@ func (f *Fleet[T]) enter(ctx context.Context, q *local.Query, x *httpproxy.Excha
 		if first {
 			defer f.tenants.Expect(q.Tenant)()
 		}
-		if request.Leave(); first && x != nil {
+		request.Leave()
+		if first && x != nil {
 			x.Prefetch()
 		}
 		if q.Slot, err = f.awaitSlot(ctx, q); err != nil {

@@ -180,7 +180,8 @@ func TestMaxRunningAcrossAReopening(t *testing.T) {
 						t.Error("two requests run concurrently")
 					}
 					time.Sleep(10 * time.Millisecond)
-					if running.Add(-1); i == 0 {
+					running.Add(-1)
+					if i == 0 {
 						return fleet.ErrBroken
 					}
 					return nil
@@ -229,7 +230,8 @@ func TestMaxRunningServesBackgroundCalls(t *testing.T) {
 		if err := f.Do(impatient, "refused", func(context.Context, string) error { return nil }); err == nil {
 			t.Error("a call found a free slot")
 		}
-		if time.Sleep(time.Second); opens.Load() != 3 || closes.Load() != 2 {
+		time.Sleep(time.Second)
+		if opens.Load() != 3 || closes.Load() != 2 {
 			t.Errorf("%d opens and %d closes, want 3 and 2", opens.Load(), closes.Load())
 		}
 		cancel()
@@ -282,7 +284,8 @@ func TestMaxRunningRefusalCountsAsBusy(t *testing.T) {
 				}
 			})
 		}
-		if calls.Wait(); refused.Load() == 0 {
+		calls.Wait()
+		if refused.Load() == 0 {
 			t.Error("no call was refused")
 		}
 	})

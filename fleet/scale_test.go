@@ -50,7 +50,8 @@ func TestDrainKeepsPaceWithOpen(t *testing.T) {
 		stop := repeat(1, func(int) { time.Sleep(100 * time.Millisecond); fewest = min(fewest, w.total()) })
 		err := all[0].drain()
 		time.Sleep(5 * time.Second)
-		if stop(); err != nil || fewest < 230 {
+		stop()
+		if err != nil || fewest < 230 {
 			t.Errorf("%d tenants were paused at the same time; error %v", len(w.names)-fewest, err)
 		}
 		w.spread(1)
@@ -69,7 +70,8 @@ func TestLargeFailoverUsesFewGoroutines(t *testing.T) {
 			time.Sleep(holder.DefaultTTL / 100)
 			peak = max(peak, runtime.NumGoroutine())
 		}
-		if w.spread(1); peak > 4000 {
+		w.spread(1)
+		if peak > 4000 {
 			t.Errorf("%d goroutines for 6000 orphans", peak)
 		}
 		all[1].link.set(true) // so that it closes without retries

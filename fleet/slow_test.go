@@ -362,7 +362,8 @@ func heavyIsMissing(t *testing.T) {
 		w.change = func(c *fleet.Config[*book]) {
 			c.Tenants = fleet.Poll(5*time.Minute, func(ctx context.Context) ([]fleet.Tenant, error) {
 				l, err := w.list(ctx)
-				if l[0].Weight = 10; lacks.Swap(false) {
+				l[0].Weight = 10
+				if lacks.Swap(false) {
 					l = l[1:]
 				}
 				return l, err

@@ -50,7 +50,8 @@ func nobodyCanHaveIt(t *testing.T) {
 			}
 		}
 		s, err := fleet.ReadStatus(w.Context(), w.store, "books")
-		if check("who looks at the leases", s); err != nil {
+		check("who looks at the leases", s)
+		if err != nil {
 			t.Error(err)
 		}
 		set(full)

@@ -59,13 +59,15 @@ func TestAStreamDoesNotStallItsTenant(t *testing.T) {
 					time.Sleep(time.Second)
 					defer repeat(1, func(int) {
 						began := time.Now()
-						if other.expect("ann", 200); time.Since(began) > 200*time.Millisecond {
+						other.expect("ann", 200)
+						if time.Since(began) > 200*time.Millisecond {
 							t.Errorf("a request waited for %v", time.Since(began))
 						}
 						time.Sleep(10 * time.Millisecond)
 					})()
 					w.must(happen(all[0]))
-					if time.Sleep(fleet.DefaultPatience); w.count() != 2 {
+					time.Sleep(fleet.DefaultPatience)
+					if w.count() != 2 {
 						t.Errorf("%d opens", w.count())
 					}
 				})
@@ -142,7 +144,8 @@ func TestSync(t *testing.T) {
 
 		sync = func(*book) error { return fleet.ErrBroken }
 		r.expect(name, 503)
-		if time.Sleep(time.Second); w.count() != 2 {
+		time.Sleep(time.Second)
+		if w.count() != 2 {
 			t.Errorf("%d opens after ErrBroken", w.count())
 		}
 
@@ -172,7 +175,8 @@ func TestAStreamMayFinishInADrain(t *testing.T) {
 			time.Sleep(3 * time.Second)
 			return r.Context().Err()
 		})
-		if time.Sleep(200 * time.Millisecond); aborted || w.loads()["r2"] != 1 {
+		time.Sleep(200 * time.Millisecond)
+		if aborted || w.loads()["r2"] != 1 {
 			t.Errorf("aborted %t, loads %v", aborted, w.loads())
 		}
 	})

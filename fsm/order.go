@@ -36,7 +36,8 @@ func (o *order) insert(t *table, slot uint32) {
 	}
 	block, i := o.seek(t, t.key(slot))
 	b := slices.Insert(o.blocks[block], i, slot)
-	if o.blocks[block] = b; len(b) == blockSlots {
+	o.blocks[block] = b
+	if len(b) == blockSlots {
 		o.blocks = slices.Replace(o.blocks, block, block+1, slices.Clone(b[:blockSlots/2]), slices.Clone(b[blockSlots/2:]))
 	}
 }

@@ -92,7 +92,8 @@ func TestOnlyOwnForgetKillsData(t *testing.T) {
 		}
 		take := func(c Command) {
 			r := d.take(c)
-			if check(r); r.Epoch <= epochs[c.Key] {
+			check(r)
+			if r.Epoch <= epochs[c.Key] {
 				t.Fatalf("%+v after epoch %d", r, epochs[c.Key])
 			}
 			epochs[c.Key] = r.Epoch
@@ -139,7 +140,8 @@ func TestOnlyOwnForgetKillsData(t *testing.T) {
 			"": func(t *rapid.T) {
 				for _, k := range keys {
 					l := d.Lookup(k)
-					if check(l.Record); l.Known && !l.Record.Held && !recorded[k] {
+					check(l.Record)
+					if l.Known && !l.Record.Held && !recorded[k] {
 						t.Fatalf("a one-off tenure left %+v", l)
 					}
 				}
@@ -188,7 +190,8 @@ func TestUnrecordedIgnoresFloor(t *testing.T) {
 		if r := d.send(Forget, key); r.Code != Invalid {
 			t.Errorf("forget: %+v", r)
 		}
-		if d.send(Release, key); d.Lookup(key).Known {
+		d.send(Release, key)
+		if d.Lookup(key).Known {
 			t.Errorf("%s left a record", key)
 		}
 	}

@@ -97,7 +97,8 @@ func (s *struggle) get(ctx context.Context, h *holder.Holder) (l *holder.Lease, 
 	for range 3 { // the later ones are in vain
 		short, cancel := context.WithTimeout(ctx, time.Duration(s.rng(int64(time.Second))))
 		l, err = h.Collect(short, key, next.RequestID)
-		if cancel(); err == nil {
+		cancel()
+		if err == nil {
 			break
 		}
 	}
@@ -124,7 +125,8 @@ func (s *struggle) want(ctx context.Context, h *holder.Holder) {
 	for ctx.Err() == nil {
 		call, cancel := context.WithTimeout(ctx, time.Duration(s.rng(int64(3*time.Second))))
 		l, err := s.get(call, h)
-		if cancel(); err != nil {
+		cancel()
+		if err != nil {
 			time.Sleep(time.Duration(s.rng(int64(100 * time.Millisecond))))
 			continue
 		}

@@ -313,7 +313,8 @@ func TestInvalidConfig(t *testing.T) {
 	}
 	t.Setenv(jepsenlite.EnvSeed, "x")
 	b := &book{name: t.Name()}
-	if jepsenlite.Run(b, jepsenlite.Config{Fleet: f, TTL: time.Second}); !strings.Contains(b.errs.String(), jepsenlite.EnvSeed) {
+	jepsenlite.Run(b, jepsenlite.Config{Fleet: f, TTL: time.Second})
+	if !strings.Contains(b.errs.String(), jepsenlite.EnvSeed) {
 		t.Errorf("a seed that is none: %q", &b.errs)
 	}
 }
@@ -357,7 +358,8 @@ func TestPlanAgain(t *testing.T) {
 		t.Errorf("the run is not where %s says: %q", jepsenlite.EnvDir, moved)
 	}
 	c.Keys = []string{"another"}
-	if jepsenlite.Run(b, c); !strings.Contains(b.errs.String(), "invalid keys") {
+	jepsenlite.Run(b, c)
+	if !strings.Contains(b.errs.String(), "invalid keys") {
 		t.Errorf("a plan of another fleet: %q", &b.errs)
 	}
 }

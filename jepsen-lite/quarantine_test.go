@@ -25,7 +25,8 @@ type quarantining struct {
 
 func (f *quarantining) Write(ctx context.Context, r jepsenlite.Replica, key string, value uint64) (jepsenlite.Ack, error) {
 	if key == "k1" && value > 1 {
-		if f.once.Do(func() { f.until = time.Now().Add(f.lasts) }); time.Now().Before(f.until) {
+		f.once.Do(func() { f.until = time.Now().Add(f.lasts) })
+		if time.Now().Before(f.until) {
 			return jepsenlite.Ack{}, fmt.Errorf("503: unavailable (not applied): %v", tenanterr.ErrQuarantined)
 		}
 		if f.after != nil {

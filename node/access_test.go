@@ -68,7 +68,8 @@ func TestPrefixRightsOverBinaryProtocol(t *testing.T) {
 				results := team.Renew(ctx, tenure.RenewRequest{Owner: "o", Renewals: []tenure.Renewal{
 					{Key: key, Epoch: epochs[key], TTL: time.Minute}, {Key: "a/1", Epoch: epochs["a/1"], TTL: time.Minute},
 				}})
-				if denied("renew", results[0].Err); results[1].Err != nil {
+				denied("renew", results[0].Err)
+				if results[1].Err != nil {
 					t.Errorf("a permitted renewal in the same request: %v", results[1].Err)
 				}
 				if view, err := leader.Get(ctx, key); err != nil || !view.Record.Held || view.Record.ForgottenAtEpoch == epochs[key] {

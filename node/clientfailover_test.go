@@ -79,7 +79,8 @@ func TestClientLeavesAUselessNode(t *testing.T) {
 			onSite(t, name+" n1, leader "+order[0], func(s *site) {
 				disk := virtual.NewDisk(1, func(uint64) {}, func() {})
 				s.change = func(host string, cfg *node.Config) {
-					if cfg.Storage = node.MemoryStorage(); host == "n1" {
+					cfg.Storage = node.MemoryStorage()
+					if host == "n1" {
 						cfg.Storage = disk
 					}
 				}

@@ -200,7 +200,8 @@ func (f *feed) judges(held int) int {
 func (f *feed) enter() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.asking++; f.idle != nil {
+	f.asking++
+	if f.idle != nil {
 		f.idle.Stop()
 	}
 }
@@ -247,7 +248,8 @@ func (f *feed) read(ctx context.Context) {
 	for {
 		e, err := f.watch.Next(ctx)
 		if err == nil {
-			if entry = append(entry, e); f.watch.More() {
+			entry = append(entry, e)
+			if f.watch.More() {
 				continue
 			}
 		}
@@ -264,7 +266,8 @@ func (f *feed) read(ctx context.Context) {
 			f.news = nil
 		}
 		f.mu.Unlock()
-		if entry = reused(entry); err != nil {
+		entry = reused(entry)
+		if err != nil {
 			f.close()
 			return
 		}

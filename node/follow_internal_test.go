@@ -51,7 +51,8 @@ func TestJudgementsForThoseWhoComeLate(t *testing.T) {
 	defer w.Close()
 	f := &feed{node: n, watch: w, judged: make(map[string]tenure.Event), first: 5}
 	stale := judged["over"]
-	if f.take(&stale); len(f.fresh) != 0 {
+	f.take(&stale)
+	if len(f.fresh) != 0 {
 		t.Errorf("told of a tenure that is over: %+v", f.fresh)
 	}
 	f.judged = judged // taken in before the one was over

@@ -98,7 +98,8 @@ func TestManualBootstrap(t *testing.T) {
 		for i, host := range all {
 			calls.Go(func() {
 				result, err := s.nodes[host].Init(within(s.T, time.Minute))
-				if ids[i] = result.ClusterID; err != nil {
+				ids[i] = result.ClusterID
+				if err != nil {
 					s.Error(err)
 				}
 			})

@@ -66,7 +66,8 @@ func TestEmptiedFirstMemberOfAGrownCluster(t *testing.T) {
 		awaitVoters(t, c, 3)
 		c.ready()
 		want := c.nodes["n2"].Status().ClusterID
-		if remove(t, "n1", c.nodes["n2"]); t.Failed() {
+		remove(t, "n1", c.nodes["n2"])
+		if t.Failed() {
 			return
 		}
 		<-c.nodes["n1"].Done()

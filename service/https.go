@@ -82,7 +82,8 @@ func (r *Replica) clientListener(server *http.Server) (net.Listener, error) {
 		return nil, errors.New("with HTTPS, replicas cannot forward through this fleet.Config.Transport; leave it nil, or use an *http.Transport that connects with DialContext and uses no proxy")
 	}
 	if len(config.NextProtos) == 0 {
-		if config.NextProtos = []string{"http/1.1"}; servesHTTP2(server) {
+		config.NextProtos = []string{"http/1.1"}
+		if servesHTTP2(server) {
 			config.NextProtos = []string{"h2", "http/1.1"}
 		}
 	}

@@ -54,7 +54,8 @@ func (w *website) expect(p *process, name, protocol string) {
 	for i := range 12 {
 		response, err := client.Post(fmt.Sprintf("https://%s/t%d", p.options.HTTP, i), "", nil)
 		must(w.T, err)
-		if response.Body.Close(); response.StatusCode != http.StatusOK || response.Proto != protocol {
+		response.Body.Close()
+		if response.StatusCode != http.StatusOK || response.Proto != protocol {
 			w.Fatalf("t%d: %s %s, want %s 200", i, response.Proto, response.Status, protocol)
 		}
 	}
@@ -135,7 +136,8 @@ func TestHTTPSRefusesATransportThatCannotForward(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := newSite(t, 1).start("r1", func(p *process) {
-				if p.transport = c.transport; c.https {
+				p.transport = c.transport
+				if c.https {
 					p.options.HTTPSCert, p.options.HTTPSKey = w.cert, w.key
 				}
 			})
@@ -190,7 +192,8 @@ func TestAlarmsStartAtServe(t *testing.T) {
 	})
 	must(t, err)
 	must(t, f.Do(ctx, "ann", func(context.Context, int) error { return nil }))
-	if time.Sleep(500 * time.Millisecond); ran.Load() {
+	time.Sleep(500 * time.Millisecond)
+	if ran.Load() {
 		t.Error("Alarm ran before Serve")
 	}
 	served := make(chan error)

@@ -64,7 +64,8 @@ func TestDefaults(t *testing.T) {
 		ID: "r1", HTTP: "127.0.0.1:8001", Admin: "127.0.0.1:0", Peers: []node.Peer{{ID: "r1", Addr: "127.0.0.1:7501"}}, NodeListen: "127.0.0.1:7501",
 		Bootstrap: "auto", Data: "notes-data", Store: filepath.Join("notes-data", "store"), ShutdownTimeout: 30 * time.Second,
 	}
-	if fromFlags.variables = nil; !reflect.DeepEqual(fromFlags, want) || !reflect.DeepEqual(zero, want) {
+	fromFlags.variables = nil
+	if !reflect.DeepEqual(fromFlags, want) || !reflect.DeepEqual(zero, want) {
 		t.Errorf("got\n%+v\n%+v\nwant\n%+v", fromFlags, zero, want)
 	}
 }
@@ -105,14 +106,16 @@ func TestVariables(t *testing.T) {
 	r.options.Logger = hclog.New(&hclog.LoggerOptions{Output: &log})
 	r.openLogs()
 	r.logOptions()
-	if r.log.Flush(time.Minute); !strings.Contains(log.String(), "TENURE_BOOTSTRAPP") {
+	r.log.Flush(time.Minute)
+	if !strings.Contains(log.String(), "TENURE_BOOTSTRAPP") {
 		t.Errorf("a misspelled variable: logged %q", &log)
 	}
 	var help strings.Builder
 	flags := flag.NewFlagSet("test", flag.ContinueOnError)
 	flags.SetOutput(&help)
 	Flags(flags)
-	if flags.PrintDefaults(); strings.Contains(help.String(), "s3cret") || strings.Contains(help.String(), "panic") {
+	flags.PrintDefaults()
+	if strings.Contains(help.String(), "s3cret") || strings.Contains(help.String(), "panic") {
 		t.Errorf("the help is\n%s", &help)
 	}
 }

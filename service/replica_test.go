@@ -115,7 +115,8 @@ func (s *site) start(id string, changes ...func(*process)) *process {
 		p.err = p.run(ctx)
 	}()
 	s.Cleanup(func() {
-		if <-p.exited; s.Failed() {
+		<-p.exited
+		if s.Failed() {
 			s.Logf("%s exited with %v:\n%s", id, p.err, &p.log)
 		}
 	})
@@ -426,7 +427,8 @@ func TestAdminListener(t *testing.T) {
 	p.awaitAdmin("/debug/pprof/trace?seconds=-1", http.StatusBadRequest, "seconds")
 	p.awaitAdmin("/debug/pprof/cmdline", http.StatusNotFound, "") // it can contain the store's password
 	remote := httptest.NewRecorder()
-	if serveProfile(remote, httptest.NewRequest("GET", "/debug/pprof/heap", nil)); remote.Code != http.StatusForbidden {
+	serveProfile(remote, httptest.NewRequest("GET", "/debug/pprof/heap", nil))
+	if remote.Code != http.StatusForbidden {
 		t.Errorf("a profile for another host: %d", remote.Code)
 	}
 	for _, path := range []string{"/metrics", "/readyz", "/debug/pprof/heap"} {
@@ -446,7 +448,8 @@ func TestShutdownDelay(t *testing.T) {
 	for _, tenant := range []string{name, "t0", "t1", "t2", "t3"} {
 		response, err := http.Post("http://"+p.options.HTTP+"/"+tenant, "", nil)
 		must(t, err)
-		if response.Body.Close(); response.StatusCode != http.StatusOK || !response.Close {
+		response.Body.Close()
+		if response.StatusCode != http.StatusOK || !response.Close {
 			t.Errorf("%s during the delay: %s, closes the connection: %t", tenant, response.Status, response.Close)
 		}
 	}

@@ -144,7 +144,8 @@ func TestOneSweepPerDay(t *testing.T) {
 			for range 3 {
 				replicas.Go(func() { s.run(ctx) })
 			}
-			if replicas.Wait(); backend.sweeps.Load() != want {
+			replicas.Wait()
+			if backend.sweeps.Load() != want {
 				t.Fatalf("%d sweeps, want %d\n%s", backend.sweeps.Load(), want, &log)
 			}
 		}

@@ -135,7 +135,8 @@ func (f *EtcdFleet) follow(revision int64) {
 			f.mu.Lock()
 			for _, e := range r.Events {
 				member := strings.TrimPrefix(string(e.Kv.Key), f.prefix())
-				if delete(f.members, member); e.Type == clientv3.EventTypePut {
+				delete(f.members, member)
+				if e.Type == clientv3.EventTypePut {
 					f.members[member] = true
 				}
 			}
@@ -160,7 +161,8 @@ func (f *EtcdFleet) rebalance() {
 	for _, tenant := range f.Tenants {
 		mine := !f.leaves && highest(tenant, hashes) == f.Replica
 		if c := f.tenants[tenant]; c != nil {
-			if c.mine = mine; !mine {
+			c.mine = mine
+			if !mine {
 				time.AfterFunc(EtcdWatchDelay, c.cancel) // let the successor queue first
 			}
 		} else if mine {
@@ -203,7 +205,8 @@ func (f *EtcdFleet) campaign(ctx context.Context, tenant string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	again := f.tenants[tenant].mine && f.life.Err() == nil
-	if delete(f.tenants, tenant); again {
+	delete(f.tenants, tenant)
+	if again {
 		f.stand(tenant)
 	}
 	f.wake()

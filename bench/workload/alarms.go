@@ -131,7 +131,8 @@ func (b *Bench) alarmBurst(ctx context.Context, s notesService) error {
 	go func() { failed <- s.offerWrites(ctx, burst.Done()) }()
 	lateness, err := s.awaitAlarms(ctx, n)
 	after, errAfter := s.usage()
-	if over(); err != nil || errBefore != nil || errAfter != nil {
+	over()
+	if err != nil || errBefore != nil || errAfter != nil {
 		return errors.Join(errBefore, err, errAfter)
 	}
 	last := lateness[len(lateness)-1]

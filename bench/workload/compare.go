@@ -99,7 +99,8 @@ func variants(services []notesService, o operation) (all []notesService) {
 			add(s, s.name+"-random", false)
 			add(s, s.name+"-routed", true)
 		default:
-			if add(s, s.name, false); s.name == stateless && o.method == http.MethodPost {
+			add(s, s.name, false)
+			if s.name == stateless && o.method == http.MethodPost {
 				add(s, statelessCTE, false)
 			}
 		}

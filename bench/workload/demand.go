@@ -88,7 +88,8 @@ func (b *Bench) startDemand(ctx context.Context, servers *arena, system string) 
 	if s.replicas, err = startReplicas(3, replica.Spec{System: system, Fleet: system, Servers: addrs, Tenants: warmTenants}); err != nil {
 		return nil, err
 	}
-	if time.Sleep(time.Second); system == replica.Listed { // the members have found each other
+	time.Sleep(time.Second)
+	if system == replica.Listed { // the members have found each other
 		err = s.awaitOpen(ctx, warmTenants)
 	}
 	for i := 0; i < warmTenants && err == nil; i++ {

@@ -429,7 +429,8 @@ func (b *Bench) rollingFleet(ctx context.Context, c *cluster.Cluster) error {
 			for loading.Err() == nil {
 				recorder := httptest.NewRecorder()
 				s.ask(fmt.Sprintf("r%d", rand.IntN(replicas)), recorder, httptest.NewRequest("GET", "/"+s.tenants[rand.IntN(len(s.tenants))], nil))
-				if asked.Add(1); recorder.Code != http.StatusOK {
+				asked.Add(1)
+				if recorder.Code != http.StatusOK {
 					failed.Add(1)
 				}
 				time.Sleep(time.Millisecond)

@@ -151,7 +151,8 @@ func grantMany(ctx context.Context, client *clientv3.Client, n, workers int, ttl
 				if err == nil && keys {
 					_, err = client.Put(ctx, leaseKey(i), "", clientv3.WithLease(lease.ID))
 				}
-				if errs[w] = err; err == nil {
+				errs[w] = err
+				if err == nil {
 					ids[i] = lease.ID
 				}
 			}

@@ -54,7 +54,8 @@ func (w *crew) metric(name string) (sum, least float64, err error) {
 		if _, err := fmt.Sscan(rest, &value); err != nil {
 			return 0, 0, fmt.Errorf("reading %s: %w", name, err)
 		}
-		if sum += value; i == 0 || value < least {
+		sum += value
+		if i == 0 || value < least {
 			least = value
 		}
 	}

@@ -127,7 +127,8 @@ func (c *httpClient) loadSecrets(others []string) (warnings []string, err error)
 			if secret == "" || strings.ContainsAny(secret, "\r\n") {
 				return nil, fmt.Errorf("--header %s needs one line of text in the environment variable %s", name, m[1])
 			}
-			if c.env["env:"+m[1]] = secret; len(secret) >= 4 { // a shorter one would match any text
+			c.env["env:"+m[1]] = secret
+			if len(secret) >= 4 { // a shorter one would match any text
 				conceal = append(conceal, secret, m[0])
 			}
 		}

@@ -205,7 +205,8 @@ func (c *httpClient) request(ctx context.Context, e endpoint, r jepsenlite.Repli
 	target := v.expand(e.url)
 	sample := placeholder.ReplaceAllString(e.body, "0")
 	isJSON := strings.ContainsAny(sample, "{[") && json.Valid([]byte(sample))
-	if v["key"] = key; isJSON {
+	v["key"] = key
+	if isJSON {
 		quoted, _ := json.Marshal(key) // a string cannot fail
 		v["key"] = string(quoted[1 : len(quoted)-1])
 	}
@@ -221,7 +222,8 @@ func (c *httpClient) request(ctx context.Context, e endpoint, r jepsenlite.Repli
 	maps.Copy(v, c.env)
 	for _, header := range c.headers {
 		name, text, _ := strings.Cut(v.expand(header), ":")
-		if text = strings.TrimSpace(text); strings.EqualFold(name, "Host") {
+		text = strings.TrimSpace(text)
+		if strings.EqualFold(name, "Host") {
 			req.Host = text
 		}
 		req.Header.Set(name, text)

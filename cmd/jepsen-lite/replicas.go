@@ -139,7 +139,8 @@ func (s *replicas) Resume(ctx context.Context, r jepsenlite.Replica) error {
 		return s.execute(ctx, "--resume", s.resumeCommand, r)
 	}
 	p := s.of(r)
-	if signalAll(p.paused, sigCont); p.frozen.Load() {
+	signalAll(p.paused, sigCont)
+	if p.frozen.Load() {
 		// A parent that has killed its paused children is restarted, unless it has replaced them.
 		nemesis.Sleep(ctx, s.ttl/4)
 		if children, _ := s.split(p); len(children) == 0 {

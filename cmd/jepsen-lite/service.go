@@ -177,7 +177,8 @@ func parseService(args []string) (*service, error) {
 	}
 	given := make(map[string]bool)
 	flags.Visit(func(f *flag.Flag) { given[f.Name] = true })
-	if c.KeyCount = 8; len(keys) > 0 {
+	c.KeyCount = 8
+	if len(keys) > 0 {
 		c.Keys = keys
 	}
 	c.Faults, c.Seed = *faults, cmp.Or(c.Seed, 1+rand.Uint64N(1e9))

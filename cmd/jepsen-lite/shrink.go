@@ -280,7 +280,8 @@ func reduce(p *plan.Plan, fails func(*plan.Plan) (bool, error)) (*plan.Plan, err
 	}
 	removeBlocks(p.Faults, func(rest []plan.Fault) bool {
 		return try(func(p *plan.Plan) {
-			if p.Faults = rest; len(rest) == 0 && len(p.Aimed) > 0 {
+			p.Faults = rest
+			if len(rest) == 0 && len(p.Aimed) > 0 {
 				p.Safety = plan.Duration(time.Second)
 			}
 		})

@@ -134,7 +134,8 @@ func testLongListing(t *testing.T, b durable.Backend) {
 		t.Errorf("%d objects remain after Erase", len(left))
 	}
 	for listed, err := range b.IDs(ctx) {
-		if scenario.Must(t, err); listed == id {
+		scenario.Must(t, err)
+		if listed == id {
 			return
 		}
 	}

@@ -43,7 +43,8 @@ func testFaults(t *testing.T, b durable.Backend) {
 			}
 			t.Run(r.name+"/"+string(f), func(t *testing.T) {
 				for step, more := int32(1), true; more; step++ {
-					if more = r.run(t, b, f, step); t.Failed() {
+					more = r.run(t, b, f, step)
+					if t.Failed() {
 						t.Fatalf("with the fault at call %d", step)
 					}
 				}

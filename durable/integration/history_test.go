@@ -41,7 +41,8 @@ func TestHistoryOnEveryBackend(t *testing.T) {
 			for n := range 12 {
 				seq, err := log.Append(ctx, fmt.Append(nil, n))
 				must(t, err)
-				if states[time.Now()] = strings.Join(state, " "); n%5 == 4 {
+				states[time.Now()] = strings.Join(state, " ")
+				if n%5 == 4 {
 					must(t, log.Checkpoint(ctx, seq, state.Snapshot()))
 				}
 			}
@@ -56,7 +57,8 @@ func TestHistoryOnEveryBackend(t *testing.T) {
 				for id, err := range b.IDs(ctx) {
 					must(t, err)
 					for name, err := range b.List(ctx, id) {
-						if must(t, err); strings.HasPrefix(name, "past-") {
+						must(t, err)
+						if strings.HasPrefix(name, "past-") {
 							data, err := b.Get(ctx, id, name)
 							must(t, err)
 							n += int64(len(data))
@@ -81,7 +83,8 @@ func TestHistoryOnEveryBackend(t *testing.T) {
 			must(t, err)
 
 			must(t, store.SetRetention(ctx, nil, "", time.Nanosecond))
-			if must(t, store.Sweep(ctx)); historyBytes() > 0 {
+			must(t, store.Sweep(ctx))
+			if historyBytes() > 0 {
 				t.Errorf("%d bytes outlived the retention", historyBytes())
 			}
 			wantAt(durable.Point{Time: time.Now()}, strings.Join(state, " "))
@@ -89,7 +92,8 @@ func TestHistoryOnEveryBackend(t *testing.T) {
 			_, err = store.Restore(ctx, "k", scenario.Lease(t, 4), store, 0)
 			must(t, err)
 			before := historyBytes()
-			if must(t, store.Erase(ctx, "k", scenario.Lease(t, 5))); before == 0 || historyBytes() > 0 {
+			must(t, store.Erase(ctx, "k", scenario.Lease(t, 5)))
+			if before == 0 || historyBytes() > 0 {
 				t.Errorf("Erase left %d of %d bytes", historyBytes(), before)
 			}
 

@@ -103,7 +103,8 @@ func (l *library) add(t *testing.T, tenant, record string) (state []string) {
 			return err
 		}
 		seq, err := b.log.Append(ctx, []byte(record))
-		if state = append(state, record); err == nil && seq%5 == 0 {
+		state = append(state, record)
+		if err == nil && seq%5 == 0 {
 			err = b.log.Checkpoint(ctx, seq, scenario.State(state).Snapshot())
 		}
 		return err
@@ -171,7 +172,8 @@ func testDataCommands(t *testing.T, program string, live, backup place) {
 		writers.Go(func() {
 			for n := int32(1); !stopped.Load() && !t.Failed(); n++ {
 				l.add(t, tenant, fmt.Sprint(n))
-				if acknowledged[i].Store(n); n%3 == 0 {
+				acknowledged[i].Store(n)
+				if n%3 == 0 {
 					time.Sleep(100 * time.Millisecond) // the next write starts a new tenure
 				}
 			}

@@ -15,7 +15,8 @@ import (
 func wantFiles(t *testing.T, s *Store, want int) (paths []string) {
 	t.Helper()
 	dirs, err := os.ReadDir(s.cache.dir)
-	if must(t, err); len(dirs) != want {
+	must(t, err)
+	if len(dirs) != want {
 		t.Fatalf("%d databases on disk, want %d", len(dirs), want)
 	}
 	for _, dir := range dirs {
@@ -147,7 +148,8 @@ func TestCacheLimits(t *testing.T) {
 			for element := s.cache.order.Front(); element != nil; element = element.Next() {
 				keys = append(keys, element.Value.(*entry).Key)
 			}
-			if wantFiles(t, s, len(keys)); strings.Join(keys, " ") != want {
+			wantFiles(t, s, len(keys))
+			if strings.Join(keys, " ") != want {
 				t.Fatalf("the cache has %v, want %s", keys, want)
 			}
 		}

@@ -152,7 +152,8 @@ func (c *checker) payload(page []byte, at int, kind byte, whole bool) (content [
 			return nil, err
 		}
 		n := min(left, usable-4)
-		if left -= n; whole {
+		left -= n
+		if whole {
 			content = append(content, overflow[4:4+n]...)
 		}
 	}
@@ -219,7 +220,8 @@ func varint(b []byte) (value uint64, width int) {
 		if i == 8 {
 			return value<<8 | uint64(digit), 9
 		}
-		if value = value<<7 | uint64(digit&0x7f); digit < 0x80 {
+		value = value<<7 | uint64(digit&0x7f)
+		if digit < 0x80 {
 			return value, i + 1
 		}
 	}

@@ -168,7 +168,8 @@ func TestBackgroundWritesBecomeDurable(t *testing.T) {
 		d, c := w.open(w.replica(Config{}))
 		var calls atomic.Int32
 		w.backend.intercept(func(string, string) error { calls.Add(1); return nil })
-		if time.Sleep(time.Minute); calls.Load() > 0 {
+		time.Sleep(time.Minute)
+		if calls.Load() > 0 {
 			t.Errorf("an idle database made %d calls", calls.Load())
 		}
 		for range 3 {
@@ -214,7 +215,8 @@ func testWALIsBounded(t *testing.T, w *world, readers int64) {
 		}
 	}
 	err := d.Sync(t.Context())
-	if wantError(t, err, durable.ErrBroken); !strings.Contains(err.Error(), "MaxWALBytes") {
+	wantError(t, err, durable.ErrBroken)
+	if !strings.Contains(err.Error(), "MaxWALBytes") {
 		t.Error(err)
 	}
 }
@@ -234,7 +236,8 @@ func TestWriterThatNeverPausesGetsRestarts(t *testing.T) {
 			})
 			must(t, d.Sync(t.Context()))
 			stop()
-			if c.commit(1); c.restarts == before {
+			c.commit(1)
+			if c.restarts == before {
 				t.Error("a round ended without a restart")
 			}
 		}
@@ -291,11 +294,13 @@ func TestCloseDuringAWriteTransaction(t *testing.T) {
 			must(t, setLock(c.shm, exclusive, writeLock, 1))
 			committed := make(chan bool, 1)
 			time.AfterFunc(duration, func() { committed <- c.tryCommit(2, 2) })
-			if wantError(t, d.Close(), want); <-committed && want == nil {
+			wantError(t, d.Close(), want)
+			if <-committed && want == nil {
 				stored = c.content
 			}
 			wantContent(t, w.stored(), stored)
-			if time.Sleep(2 * lockPoll); c.tryCommit(2, 2) {
+			time.Sleep(2 * lockPoll)
+			if c.tryCommit(2, 2) {
 				t.Error("a connection committed after Close")
 			}
 		})

@@ -78,7 +78,8 @@ func (u *update) replay(ctx context.Context, logs *durable.Store, key string, fr
 	options := u.replayOptions()
 	lazy := options
 	lazy.Progress = func(p durable.Position) {
-		if options.Progress(p); p.Upload == 0 && p.Segment == 0 {
+		options.Progress(p)
+		if p.Upload == 0 && p.Segment == 0 {
 			u.end.Snapshot = p
 		}
 	}

@@ -105,7 +105,8 @@ func (l *liveFiles) verify(f *follower) (checkpointed bool, err error) {
 		l.infos[i] = info
 	}
 	emptied := !l.canary.alive()
-	if l.checkpoints = before; !emptied && unchanged(l.infos[0], last.infos[0]) {
+	l.checkpoints = before
+	if !emptied && unchanged(l.infos[0], last.infos[0]) {
 		return false, nil
 	}
 	if _, err = f.index(); err == nil && (emptied || f.checkpoints == last.checkpoints) {

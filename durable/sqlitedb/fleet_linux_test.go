@@ -59,7 +59,8 @@ func (w *world) slowPuts(err error) *atomic.Int32 {
 		if method != "Put" {
 			return nil
 		}
-		if time.Sleep(20 * time.Millisecond); err == nil {
+		time.Sleep(20 * time.Millisecond)
+		if err == nil {
 			stored.Add(1)
 		}
 		return err

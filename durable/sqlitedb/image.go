@@ -84,7 +84,8 @@ func (m *image) replayOptions() durable.Options {
 		Resume: m.position,
 		Reset:  m.reset,
 		Progress: func(p durable.Position) {
-			if read = p; p.Upload == 0 { // within a snapshot, p may be within a record
+			read = p
+			if p.Upload == 0 { // within a snapshot, p may be within a record
 				m.position = p
 			}
 		},
@@ -110,7 +111,8 @@ func (m *image) restore(snapshot io.Reader, read *durable.Position) error {
 		if err := m.checkDigest(r); err != nil {
 			return err
 		}
-		if m.position, m.base = *read, (baseline{}); r.isDigest() {
+		m.position, m.base = *read, (baseline{})
+		if r.isDigest() {
 			m.base = baseline{read.SnapshotSeq, slices.Clone(m.sums)}
 		}
 		m.stored.SnapshotBytes += r.size()
@@ -240,7 +242,8 @@ func (m *image) scan(pageSize, pageCount int) error {
 // readPage reads a page of the file. A page beyond its end is empty.
 func (m *image) readPage(number uint32, page []byte) error {
 	n, err := m.file.ReadAt(page, int64(number-1)*int64(len(page)))
-	if clear(page[n:]); err == io.EOF {
+	clear(page[n:])
+	if err == io.EOF {
 		return nil
 	}
 	return err

@@ -55,12 +55,14 @@ func TestBadImportChangesNothing(t *testing.T) {
 			}
 			lease := w.lease()
 			_, err := s.Open(t.Context(), testKey, lease, Options{Create: true, Import: path})
-			if wantError(t, err, tenure.ErrInvalid); !strings.Contains(err.Error(), want) {
+			wantError(t, err, tenure.ErrInvalid)
+			if !strings.Contains(err.Error(), want) {
 				t.Errorf("got %v, want %q", err, want)
 			}
 			wantError(t, errorOf(s.Open(t.Context(), testKey, lease, Options{Import: path + "x"})), fs.ErrNotExist)
 			wantError(t, errorOf(s.Open(t.Context(), testKey, lease, Options{Import: t.TempDir()})), tenure.ErrInvalid)
-			if wantFiles(t, s, 0); len(w.backend.objects) > 0 {
+			wantFiles(t, s, 0)
+			if len(w.backend.objects) > 0 {
 				t.Error("the import wrote to the backend")
 			}
 		})

@@ -155,7 +155,8 @@ func TestRollbacksAndReplacedFiles(t *testing.T) {
 						n := len(l.states)
 						l.states[crc32.ChecksumIEEE(c.content)] = n
 						err = d.Sync(t.Context())
-						if l.mu.Lock(); err == nil && !l.gap {
+						l.mu.Lock()
+						if err == nil && !l.gap {
 							l.kept = n
 						}
 						l.mu.Unlock()
@@ -172,7 +173,8 @@ func TestRollbacksAndReplacedFiles(t *testing.T) {
 					_ = d.Close()
 					l.check()
 				}
-				if w.backend.intercept(nil); l.rollbacks == 0 || len(l.states) < 100 {
+				w.backend.intercept(nil)
+				if l.rollbacks == 0 || len(l.states) < 100 {
 					t.Errorf("only %d rollbacks and %d states", l.rollbacks, len(l.states))
 				}
 			})
@@ -230,7 +232,8 @@ func TestLayerIsCheckedBeforeItsUpload(t *testing.T) {
 				d, c := w.open(s)
 				var acknowledged []byte
 				for range 300 {
-					if c.tryCommit(1024, 2); d.Sync(t.Context()) != nil {
+					c.tryCommit(1024, 2)
+					if d.Sync(t.Context()) != nil {
 						break
 					}
 					acknowledged = append(acknowledged[:0], c.content...)
@@ -334,7 +337,8 @@ func TestFileReplacedAtACheckpoint(t *testing.T) {
 				}
 				want := bytes.Clone(db.content)
 				must(t, c.replace(d.Path(), old))
-				if db.commit(c.commit...); !strings.Contains(name, "WAL") {
+				db.commit(c.commit...)
+				if !strings.Contains(name, "WAL") {
 					db.checkpoint()
 				}
 				wantError(t, d.Sync(t.Context()), durable.ErrBroken)

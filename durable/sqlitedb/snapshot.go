@@ -140,7 +140,8 @@ func (p *snapshot) upload(ctx context.Context, log *durable.Log) {
 	defer close(p.done)
 	size, stored := p.table.size(), &p.table.stored
 	extends, err := p.extendsStored(ctx, log)
-	if p.err = err; err != nil {
+	p.err = err
+	if err != nil {
 		return
 	}
 	layerFits := stored.Layers<<20 < size

@@ -141,11 +141,13 @@ func TestInterruptedDownloadResumes(t *testing.T) {
 				for attempt := 1; ; attempt++ {
 					ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 					d, err := s.Open(withRation(ctx, 2), testKey, w.lease(), Options{})
-					if cancel(); err == nil && attempt > 1 {
+					cancel()
+					if err == nil && attempt > 1 {
 						wantContent(t, connect(t, d.Path()).content, want)
 						return
 					}
-					if wantError(t, err, context.DeadlineExceeded); attempt == 5 {
+					wantError(t, err, context.DeadlineExceeded)
+					if attempt == 5 {
 						t.Fatal("the download makes no progress")
 					}
 					if c.restart {

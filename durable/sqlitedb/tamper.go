@@ -46,7 +46,8 @@ func (s *shipper) audit(pending []uint32) error {
 			suspects = append(suspects, s.audited)
 		}
 	}
-	if f.unaudited = 0; len(suspects) == 0 {
+	f.unaudited = 0
+	if len(suspects) == 0 {
 		return nil
 	}
 	x, err := f.index()

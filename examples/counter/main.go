@@ -18,7 +18,8 @@ import (
 
 func main() {
 	ctx, options := service.SignalContext(), service.Flags(flag.CommandLine)
-	if flag.Parse(); flag.NArg() > 0 {
+	flag.Parse()
+	if flag.NArg() > 0 {
 		log.Fatal("unexpected arguments after the flags; see --help")
 	}
 	r, err := service.Start(ctx, "counter", options)

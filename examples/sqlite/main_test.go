@@ -23,7 +23,8 @@ func TestExpensesSurviveTheLossOfLocalFiles(t *testing.T) {
 		done := make(chan error)
 		go func() { done <- run(ctx, options) }()
 		return func() {
-			if cancel(); <-done != nil {
+			cancel()
+			if <-done != nil {
 				t.Error("the replica failed")
 			}
 		}

@@ -109,7 +109,8 @@ func (t *Transport) RoundTrip(r *http.Request) (*http.Response, error) {
 		}
 		var op *net.OpError
 		unreachable := errors.As(err, &op) && op.Op == "dial" && r.Context().Err() == nil
-		if t.learn(tenant, replica, "", true); !unreachable {
+		t.learn(tenant, replica, "", true)
+		if !unreachable {
 			return nil, err
 		}
 		t.avoid(replica)

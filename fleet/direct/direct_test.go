@@ -88,7 +88,8 @@ func TestTenantLeavesAnUnavailableReplica(t *testing.T) {
 			t.Fatal(r, err)
 		}
 	}
-	if slices.Sort(*used); !slices.Equal(*used, replicas) {
+	slices.Sort(*used)
+	if !slices.Equal(*used, replicas) {
 		t.Errorf("three requests went to %v", *used)
 	}
 }

@@ -61,7 +61,8 @@ func (in *inbox) fill(ctx context.Context) error {
 	}
 	select {
 	case got := <-in.pending:
-		if in.pending, in.err = nil, got.err; got.err == nil {
+		in.pending, in.err = nil, got.err
+		if got.err == nil {
 			in.unread = append(in.unread, got.message)
 		}
 		return got.err

@@ -274,7 +274,8 @@ func TestFindingTheTenant(t *testing.T) {
 	}
 	for field, want := range map[string]codes.Code{"username": codes.OK, "hostname": codes.InvalidArgument, "payload": codes.Internal, "typo": codes.Internal} {
 		name, err := tenuregrpc.Field(field)(t.Context(), func() (proto.Message, error) { return &pb.SimpleResponse{Username: "ann"}, nil })
-		if s.wantCode(field, err, want); err == nil && name != "ann" {
+		s.wantCode(field, err, want)
+		if err == nil && name != "ann" {
 			t.Errorf("got tenant %q", name)
 		}
 	}

@@ -404,7 +404,8 @@ func (d *dataCall) list(ctx context.Context) error {
 		return d.out.text(aligned.format(keyTable(id, page...)))
 	}
 	err = store.List(ctx, func(info durable.KeyInfo) {
-		if d.count(&t, info); info.Err != nil || printErr != nil {
+		d.count(&t, info)
+		if info.Err != nil || printErr != nil {
 			return
 		}
 		if d.out.json() {
@@ -455,7 +456,8 @@ func (d *dataCall) visit(did string, run func(report func(durable.KeyInfo)) erro
 		p.bytes.Add(info.Bytes)
 		d.count(&t, info)
 	})
-	if stop(); err != nil && t.Keys == 0 {
+	stop()
+	if err != nil && t.Keys == 0 {
 		return err
 	}
 	return cmp.Or(d.did(t, "%s %d keys, %d bytes; %d failed", did, t.Keys-t.Failed, t.Bytes, t.Failed), d.finish(t, err))

@@ -68,7 +68,8 @@ func TestDataOfAFleetWithAList(t *testing.T) {
 		t.Helper()
 		for deadline := time.Now().Add(testPatience); ; time.Sleep(10 * time.Millisecond) {
 			err := f.Do(ctx, tenant, func(ctx context.Context, b *book) (err error) {
-				if found = b; !slices.Contains(b.records, record) {
+				found = b
+				if !slices.Contains(b.records, record) {
 					_, err = b.log.Append(ctx, []byte(record))
 				}
 				return err

@@ -99,7 +99,8 @@ func (d *dataCall) eachTenant(ctx context.Context, label string, names []string,
 		} else if err != nil {
 			r.Outcome, r.Error = outcomeFailed, d.out.redact(err.Error())
 		}
-		if inARow++; !isGeneral(err) {
+		inARow++
+		if !isGeneral(err) {
 			inARow = 0
 		} else if inARow == tenantConcurrency {
 			cancel(err)
@@ -124,7 +125,8 @@ func (d *dataCall) eachTenant(ctx context.Context, label string, names []string,
 	var jobs sync.WaitGroup
 	slots := make(chan struct{}, tenantConcurrency)
 	for _, name := range names {
-		if slots <- struct{}{}; ctx.Err() != nil {
+		slots <- struct{}{}
+		if ctx.Err() != nil {
 			break
 		}
 		jobs.Go(func() {

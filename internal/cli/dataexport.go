@@ -64,7 +64,8 @@ func (d *dataCall) export(ctx context.Context) error {
 	} else if errors.Is(err, sqlitedb.ErrNotDatabase) {
 		result.Format, err = "records", exportRecords(ctx, store, result.Key, result.Path, result.At, p)
 	}
-	if stop(); err != nil {
+	stop()
+	if err != nil {
 		return d.explainDeleted(ctx, store, result.Key, err)
 	}
 	return d.did(result, "exported %s%s to %s (%s)", nameCell(result.Key), state, result.Path, result.Format)

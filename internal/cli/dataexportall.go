@@ -183,7 +183,8 @@ func (m *mirror) update(ctx context.Context, r *tenantResult, _ func()) error {
 	next := old
 	next.Position, err = sqlitedb.ExportChanges(ctx, m.store, r.Key, temp, r.Path, old.Position)
 	if errors.Is(err, durable.ErrNotFound) || errors.Is(err, sqlitedb.ErrNotDatabase) {
-		if r.Outcome = outcomeNotDatabase; errors.Is(err, durable.ErrNotFound) {
+		r.Outcome = outcomeNotDatabase
+		if errors.Is(err, durable.ErrNotFound) {
 			r.Outcome = outcomeRemoved
 		}
 		if old.SHA256 != "" {
@@ -191,7 +192,8 @@ func (m *mirror) update(ctx context.Context, r *tenantResult, _ func()) error {
 				return err
 			}
 		}
-		if r.Path = ""; !known {
+		r.Path = ""
+		if !known {
 			return nil
 		}
 		return m.record(r.Key)

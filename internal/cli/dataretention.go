@@ -147,7 +147,8 @@ func (d *dataCall) startHistories(ctx context.Context, f storeFleet, store *dura
 			r.Outcome = outcomeUnchanged
 			return nil
 		}
-		if r.Outcome = "started"; isAwake {
+		r.Outcome = "started"
+		if isAwake {
 			if err := (operate.Tenant{Cluster: cluster, Fleet: status, Name: r.Key}).Reopen(ctx); err != nil {
 				if v, getErr := f.conn.Get(ctx, f.name.Tenant(r.Key)); getErr != nil || v.Record.Held && !v.Expired && v.Record.Epoch == epoch {
 					return err

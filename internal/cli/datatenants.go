@@ -92,7 +92,8 @@ func (list tenantList) noSuchTenant(name string) error {
 func parseTenantLine(line string) (name, bookmark string, err error) {
 	if strings.HasPrefix(line, `{"`) { // from -o json; a name with a quotation mark is quoted
 		var r tenantResult
-		if err = json.Unmarshal([]byte(line), &r); r.Undo == "" {
+		err = json.Unmarshal([]byte(line), &r)
+		if r.Undo == "" {
 			return "", "", err
 		}
 		return r.Key, r.Undo, err

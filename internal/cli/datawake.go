@@ -32,7 +32,8 @@ func (d *dataCall) wake(ctx context.Context) error {
 	_, stop := d.startProgress("waking")
 	defer stop()
 	err = fleet.RebuildAlarms(ctx, f.conn, string(f.name), store.Keys(ctx))
-	if stop(); err != nil && !errors.Is(err, durable.ErrUnnamed) { // only 0.2.0 has opened those, and it has no alarms
+	stop()
+	if err != nil && !errors.Is(err, durable.ErrUnnamed) { // only 0.2.0 has opened those, and it has no alarms
 		return err
 	}
 	return d.did(id, "fleet %s wakes each tenant once", nameCell(string(f.name)))

@@ -49,7 +49,8 @@ func TestWakeAndRestoreFindAlarms(t *testing.T) {
 		Open: func(ctx context.Context, tenant string, lease *holder.Lease) (j *job, err error) {
 			j = new(job)
 			j.log, err = store.Open(ctx, tenant, lease, durable.Options{Create: true, Apply: func(_ uint64, record []byte) error {
-				if j.due = (time.Time{}); len(record) > 0 {
+				j.due = (time.Time{})
+				if len(record) > 0 {
 					j.due = time.Unix(1, 0)
 				}
 				return nil

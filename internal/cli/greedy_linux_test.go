@@ -162,7 +162,8 @@ func acquireMany(t *testing.T, h *holder.Holder, n int) []*holder.Lease {
 			held[i] = lease
 		})
 	}
-	if wg.Wait(); t.Failed() {
+	wg.Wait()
+	if t.Failed() {
 		t.FailNow()
 	}
 	return held
@@ -322,7 +323,8 @@ func sends(text string) act {
 		said := make([]byte, 4<<10)
 		for {
 			n, err := conn.Read(said)
-			if hear(string(said[:n])); err != nil {
+			hear(string(said[:n]))
+			if err != nil {
 				break
 			}
 		}

@@ -41,7 +41,8 @@ func prepareHost(c *call) action {
 	name := c.operand("NAME", nil)
 	c.tail, c.tailName = &config.Argv, "CMD [argument...]"
 	c.add(flagRow{name: "route", value: "PATTERN", usage: "paths of tenants' requests, with {tenant}; a final slash includes subpaths; repeatable (default /NAME/{tenant}/)"}, func(text string) error {
-		if config.Routes = append(config.Routes, text); !strings.Contains(text, "{tenant}") {
+		config.Routes = append(config.Routes, text)
+		if !strings.Contains(text, "{tenant}") {
 			return invalid("route", strconv.Quote(text), "a pattern with the wildcard {tenant}, such as /notes/{tenant}/")
 		}
 		return nil

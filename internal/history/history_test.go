@@ -220,7 +220,8 @@ func BenchmarkCycle(b *testing.B) {
 	defer l.stop()
 	results := []fsm.Result{acquired("bench/key-000001", "r1/3RDLO7TDYRYN2MQF", 1<<37), released("bench/key-000001", "r1/3RDLO7TDYRYN2MQF", 1<<37)}
 	for index := uint64(1); b.Loop(); index++ {
-		if l.apply(index, results...); index%10000 == 0 {
+		l.apply(index, results...)
+		if index%10000 == 0 {
 			if err := l.flush(&l.others, false); err != nil {
 				b.Fatal(err)
 			}

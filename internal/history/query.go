@@ -53,7 +53,8 @@ func (l *Log) Query(ctx context.Context, q Query, current *Tenure) (Page, error)
 			case e.Cause != Gap:
 				owner = &e.To
 			}
-			if reached = !later; later {
+			reached = !later
+			if later {
 				page.Next = &e
 				continue
 			}
@@ -88,14 +89,16 @@ func (l *Log) keyEvents(ctx context.Context, key string, behind bool) iter.Seq[E
 		gap, started := Event{Cause: Gap, Time: time.Now().UTC()}, false
 		for b := range blocks {
 			if !started {
-				if started, gap.Index = true, b.through; behind {
+				started, gap.Index = true, b.through
+				if behind {
 					gap.Index++
 				}
 			}
 			if b.after == b.through {
 				continue
 			}
-			if gap.Since = timeOf(b.last); ctx.Err() != nil || b.through != gap.Index && !yield(gap) {
+			gap.Since = timeOf(b.last)
+			if ctx.Err() != nil || b.through != gap.Index && !yield(gap) {
 				return
 			}
 			for _, e := range slices.Backward(b.decode(key)) {

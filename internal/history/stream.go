@@ -82,7 +82,8 @@ func (s *stream) newestFirst() iter.Seq[block] {
 			if b.through > next {
 				continue // written since, or yielded already
 			}
-			if next = b.after; !yield(b) {
+			next = b.after
+			if !yield(b) {
 				return
 			}
 		}

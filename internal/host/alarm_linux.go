@@ -89,7 +89,8 @@ func (h *host) startJobs(alarmCtx context.Context, t *tenant, response http.Head
 			Name: query.Get("name"), Key: query.Get("key"), Timeout: time.Duration(timeout) * time.Millisecond, Done: release,
 			Run: func(ctx context.Context) error {
 				r, err := h.runJob(ctx, t, job)
-				if release(nil); r != nil && ctx.Err() == nil {
+				release(nil)
+				if r != nil && ctx.Err() == nil {
 					err = cmp.Or(h.startJobs(alarmCtx, t, r.Header), err)
 				}
 				return err

@@ -70,7 +70,8 @@ func TestRequestDuringAnAlarm(t *testing.T) {
 	var r reminder
 	p := newPause(t)
 	s := newSite(t, func(c call) int {
-		if r.script(c); c.control == "alarm" {
+		r.script(c)
+		if c.control == "alarm" {
 			p.wait(c) // its response, which has no alarm, is outdated when it arrives
 		}
 		return 0
@@ -107,7 +108,8 @@ func TestAlarmErasesItsTenant(t *testing.T) {
 		if c.control == "erase" && erases.Add(1) == 1 {
 			return 500
 		}
-		if c.setAlarm(time.Now()); c.control == "alarm" {
+		c.setAlarm(time.Now())
+		if c.control == "alarm" {
 			c.set("Tenure-Then", "erase")
 		}
 		return 0
@@ -155,7 +157,8 @@ func TestHungAlarmReopensItsTenant(t *testing.T) {
 		return r.script(c)
 	}, "--alarm-timeout", "500ms")
 	s.start("a").expect("/notes/x?in=0s", 204)
-	if r.await(t, 1); len(s.seen("open x")) < 2 {
+	r.await(t, 1)
+	if len(s.seen("open x")) < 2 {
 		t.Error("the tenant was not reopened")
 	}
 }
@@ -268,7 +271,8 @@ func TestJobs(t *testing.T) {
 	receive(t, p.reached)
 	eventually(t, "a job is repeated while another runs", func() bool { a.expect("/notes/x", 204); return attempts.Load() > 1 })
 	eventually(t, "the status names the failure", func() bool { return s.hasProblem("job", "no mail") })
-	if s.want("close"); len(p.reached) > 0 {
+	s.want("close")
+	if len(p.reached) > 0 {
 		t.Error("a running job was started again")
 	}
 	repaired.Store(true)

@@ -95,10 +95,13 @@ func (h *host) serveCall(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 		ctx = local.WithInside(context.WithoutCancel(t.life), t.name) // during open, it has that call's turn
-	} else if ctx = local.WithNested(ctx); h.checking.Load() > 0 { // the caller may be exists
-		var end func()
-		ctx, end = local.WithTurn(ctx)
-		defer end()
+	} else {
+		ctx = local.WithNested(ctx)
+		if h.checking.Load() > 0 { // the caller may be exists
+			var end func()
+			ctx, end = local.WithTurn(ctx)
+			defer end()
+		}
 	}
 	switch {
 	case c.name == "call":
@@ -142,7 +145,8 @@ func (h *host) parseCall(r *http.Request) (c hostCall, err error) {
 	default:
 		return c, &tenure.InvalidError{Field: "call", Value: fmt.Sprintf("%.64q", r.Method+" "+r.URL.Path), Bound: "POST to /sync, /call, /create, /delete or /reopen"}
 	}
-	if c.name = r.URL.Path[1:]; named {
+	c.name = r.URL.Path[1:]
+	if named {
 		open, _ := h.tenures.Load(tenureID{header("Tenure-Tenant"), header("Tenure-Epoch")})
 		if c.caller, _ = open.(*tenant); c.caller == nil {
 			err = cmp.Or(err, errStale)

@@ -162,7 +162,8 @@ func TestTenantsCallEachOther(t *testing.T) {
 	a, b := s.launch("a"), s.start("b")
 	a.ready().expect("/notes/x", 204)
 	x := receive(t, opens)
-	if b.expect("/notes/y", 204); x.at != a || receive(t, opens).at != b {
+	b.expect("/notes/y", 204)
+	if x.at != a || receive(t, opens).at != b {
 		t.Fatal("--affinity did not open the tenants where their requests arrived")
 	}
 	invoke := func(target, method, argument string) result {
@@ -216,7 +217,8 @@ func TestCreateAndDelete(t *testing.T) {
 		b.expect("/notes/x", 204)
 		refused.Store(true)
 		eventually(t, "the tenant sleeps", func() bool { return len(s.seen("close x")) == len(s.seen("open x")) })
-		if remove(); s.hints() != 0 {
+		remove()
+		if s.hints() != 0 {
 			t.Error("the alarm remains")
 		}
 		refused.Store(false)
@@ -241,7 +243,8 @@ func TestAdmitRefusesBeforeTheWake(t *testing.T) {
 	s.features = "admit"
 	a := s.start("a")
 	got := a.send(t.Context(), "PUT", "/notes/x/a%2Fb?q=1", http.Header{"Tenure-Tenant": {""}, "Tenure-Uri": {"/"}, "Connection": {"Upgrade"}, "Upgrade": {"websocket"}})
-	if got.want(t, 401, "PUT /notes/x/a%2Fb?q=1 websocket"); got.header.Get("WWW-Authenticate") != "Bearer" {
+	got.want(t, 401, "PUT /notes/x/a%2Fb?q=1 websocket")
+	if got.header.Get("WWW-Authenticate") != "Bearer" {
 		t.Errorf("got %v", got)
 	}
 	a.send(t.Context(), "PUT", "/notes/x", http.Header{"Authorization": {"drop"}}).want(t, 503, "nothing was done")

@@ -52,7 +52,8 @@ func (f *framer) next(p []byte) (size int, data bool) {
 		return len(p), true
 	case !f.started:
 		header, _, whole := bytes.Cut(p, []byte("\r\n\r\n"))
-		if f.started = whole; whole {
+		f.started = whole
+		if whole {
 			size = len(header) + 4
 		}
 		return size, true

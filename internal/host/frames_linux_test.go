@@ -65,7 +65,8 @@ func TestStalledClientDoesNotBlockTheClose(t *testing.T) {
 	socket.frames.started = true
 	go func() { _, err := socket.Write([]byte("\x81\x02hi")); failed <- err }()
 	_, _ = client.Read(make([]byte, 1))
-	if _ = socket.CloseWrite(); <-failed == nil {
+	_ = socket.CloseWrite()
+	if <-failed == nil {
 		t.Error("the write succeeded")
 	}
 }

@@ -301,7 +301,8 @@ func (r *replica) output() string {
 
 func (r *replica) wantExit(code int, message string) {
 	r.t.Helper()
-	if receive(r.t, r.exited); r.code != code || !strings.Contains(r.output(), message) {
+	receive(r.t, r.exited)
+	if r.code != code || !strings.Contains(r.output(), message) {
 		r.t.Errorf("%s exited with code %d, want %d and %q", r.id, r.code, code, message)
 	}
 }
@@ -344,7 +345,8 @@ func (r *replica) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	c := call{ResponseWriter: w, Request: req, at: r, control: "request"}
 	c.owner, _ = url.PathUnescape(req.Header.Get("Tenure-Tenant"))
 	if control := req.Header.Get("Tenure-Control"); control != "" {
-		if c.control = control; !req.Close && !slices.Contains([]string{"admit", "call", "job"}, control) || req.Method+req.URL.Path != "POST/_tenure" {
+		c.control = control
+		if !req.Close && !slices.Contains([]string{"admit", "call", "job"}, control) || req.Method+req.URL.Path != "POST/_tenure" {
 			r.t.Errorf("%s came as %s %s, or on a persistent connection", control, req.Method, req.URL)
 		}
 	}

@@ -74,7 +74,8 @@ func Run(c Config) error {
 	for route, doubt := range doubts {
 		o.Logger.Warn("a --route may not match what was meant", "route", route, "reason", doubt)
 	}
-	if h.store = r.Store(); !c.NoDatabase {
+	h.store = r.Store()
+	if !c.NoDatabase {
 		c.SQLite.Dir = filepath.Join(o.Data, "sqlite-"+o.ID)
 		if h.databases, err = sqlitedb.New(r.Store(), c.SQLite); err != nil {
 			return fmt.Errorf("--data: %w", err)

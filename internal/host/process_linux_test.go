@@ -179,7 +179,8 @@ func TestBusyApplicationIsKilledOnlyIfHelloFails(t *testing.T) {
 			}, "--hello-timeout", "2s", "--no-database")
 			a := s.start("a")
 			a.expect("/notes/x", 204)
-			if busy.Store(true); hello == "fails" {
+			busy.Store(true)
+			if hello == "fails" {
 				eventually(t, "the application is killed", func() bool { a.post("/notes/x"); return !a.appRuns() })
 			} else {
 				for range 30 {
@@ -215,7 +216,8 @@ func TestFrozenHostSendsNoResponse(t *testing.T) {
 				t.Errorf("the old owner responded with %v", got)
 			}
 			s.await("a close x")
-			if a.retry("/notes/x"); !a.appRuns() {
+			a.retry("/notes/x")
+			if !a.appRuns() {
 				t.Error("the host took its own pause for the application's")
 			}
 		})
@@ -230,7 +232,8 @@ func TestUnreachableClusterClosesTenants(t *testing.T) {
 	s.await("a close x")
 	before := s.seen("request")
 	a.expect("/notes/x", 503)
-	if s.want("request", before...); !a.appRuns() {
+	s.want("request", before...)
+	if !a.appRuns() {
 		t.Error("the application has stopped")
 	}
 }
@@ -252,7 +255,8 @@ func TestLifecycleCallWithoutResponseKills(t *testing.T) {
 				t.Errorf("got %v", got)
 			}
 			a.wantExit(1, "killed the application: "+control+` of tenant "x" ended without a response`)
-			if s.want(control, "a "+control+" x"); a.appRuns() {
+			s.want(control, "a "+control+" x")
+			if a.appRuns() {
 				t.Error("the application still runs")
 			}
 		})
@@ -284,7 +288,8 @@ func TestRollingRestartFailsNoRequest(t *testing.T) {
 				balancer.RLock()
 				got := backends[n%len(backends)].post(fmt.Sprint("/notes/t", n%13))
 				balancer.RUnlock()
-				if succeeded.Add(1); got.status != http.StatusNoContent {
+				succeeded.Add(1)
+				if got.status != http.StatusNoContent {
 					t.Errorf("a request failed: %d %s", got.status, got.body)
 				}
 				select {

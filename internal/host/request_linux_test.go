@@ -175,7 +175,8 @@ func TestLocalHopNeverRepeats(t *testing.T) {
 	a.expect("/notes/x", 204)
 	before := *last.Load()
 	time.Sleep(1900 * time.Millisecond)
-	if a.expect("/notes/x", 204); *last.Load() == before {
+	a.expect("/notes/x", 204)
+	if *last.Load() == before {
 		t.Error("an idle connection was kept")
 	}
 }
@@ -197,7 +198,8 @@ func TestDisconnectedRequestStillRuns(t *testing.T) {
 			c := receive(t, p.reached)
 			disconnect()
 			time.Sleep(500 * time.Millisecond)
-			if s.want("close"); c.Context().Err() != nil {
+			s.want("close")
+			if c.Context().Err() != nil {
 				t.Error("the disconnect reached the application")
 			}
 			if responds {
@@ -283,14 +285,16 @@ func TestDeletion(t *testing.T) {
 	deletion := s.start("b").postLater("/notes/x?delete")
 	eventually(t, "both requests have arrived", func() bool { return len(s.seen("request x")) == 2 })
 	time.Sleep(100 * time.Millisecond)
-	if s.want("erase x"); len(deletion) > 0 {
+	s.want("erase x")
+	if len(deletion) > 0 {
 		t.Error("the deletion did not wait for the write")
 	}
 	p.resume()
 	if got := receive(t, deletion); got.status != 202 || got.body != "deleted" || got.header.Get("Replica") != "a" || got.header["Tenure-Then"] != nil {
 		t.Errorf("the deletion got %v", got)
 	}
-	if s.want(" x", "a open x", "a request x", "a request x", "a close x", "a erase x"); receive(t, write).status != 204 {
+	s.want(" x", "a open x", "a request x", "a request x", "a close x", "a erase x")
+	if receive(t, write).status != 204 {
 		t.Error("the write failed")
 	}
 }
@@ -343,7 +347,8 @@ func TestStreams(t *testing.T) {
 						line, _ := buffered.ReadString('\n')
 						write(strings.TrimSpace(line))
 					}
-					if p.wait(c); end == "failed sync" {
+					p.wait(c)
+					if end == "failed sync" {
 						breakDatabase(t, c)
 						write("secret")
 					}
@@ -361,7 +366,8 @@ func TestStreams(t *testing.T) {
 				from := bufio.NewReader(conn)
 				for line := ""; line != "first\n"; {
 					line, err = from.ReadString('\n')
-					if must(t, err); strings.HasPrefix(line, "Tenure-") {
+					must(t, err)
+					if strings.HasPrefix(line, "Tenure-") {
 						t.Errorf("the client got %q", line)
 					}
 				}

@@ -64,7 +64,8 @@ func (s *schedule) advance(o orders) error {
 }
 
 func (s *schedule) setInvalid(err error) {
-	if s.invalid = err; err == nil {
+	s.invalid = err
+	if err == nil {
 		s.invalidSince = time.Time{}
 	} else if s.invalidSince.IsZero() {
 		s.invalidSince = time.Now()
@@ -86,7 +87,8 @@ func (s *schedule) beginAlarm() error {
 func (s *schedule) replace(o orders) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.at, s.failing = earlier(o.alarm, s.overlap), ""; o.failing != nil {
+	s.at, s.failing = earlier(o.alarm, s.overlap), ""
+	if o.failing != nil {
 		s.failing = *o.failing
 	}
 	s.setInvalid(o.badAlarm)

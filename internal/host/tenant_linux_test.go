@@ -82,7 +82,8 @@ func TestLimitOfCallsSparesSync(t *testing.T) {
 	for path, want := range map[string]int{"/create": http.StatusServiceUnavailable, "/sync": http.StatusConflict} {
 		w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, path, nil)
 		r.Header = http.Header{"Tenure-Tenant": {"x"}, "Tenure-Epoch": {"1"}, "Tenure-Target": {"y"}}
-		if h.serveCall(w, r); w.Code != want || x.calls.Load() != maxCalls {
+		h.serveCall(w, r)
+		if w.Code != want || x.calls.Load() != maxCalls {
 			t.Errorf("%s: got %d %q with %d calls", path, w.Code, w.Body, x.calls.Load())
 		}
 	}

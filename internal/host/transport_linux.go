@@ -104,7 +104,8 @@ func (t *transport) takeIdle() (c *conn) {
 func (t *transport) putIdle(c *conn) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if c.idleSince, t.idle = time.Now(), append(t.idle, c); !t.expires {
+	c.idleSince, t.idle = time.Now(), append(t.idle, c)
+	if !t.expires {
 		t.expires = true
 		time.AfterFunc(idleTimeout, t.expire)
 	}

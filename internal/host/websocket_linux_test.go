@@ -146,7 +146,8 @@ func TestIdleWebSocketsCauseNoStoreRequest(t *testing.T) {
 		time.Sleep(time.Second)
 	})
 	before := a.storeRequests()
-	if roundTrip(t, "\x81\x02hi", conns[0]); a.storeRequests() == before {
+	roundTrip(t, "\x81\x02hi", conns[0])
+	if a.storeRequests() == before {
 		t.Error("a message was not confirmed by the store")
 	}
 }

@@ -145,7 +145,8 @@ func (c *Client) choose(ctx context.Context, order []target, want health, stagge
 		}
 		select {
 		case r := <-results:
-			if finished++; r.health > found {
+			finished++
+			if r.health > found {
 				best, found = r.target, r.health
 			}
 		case <-time.After(stagger):

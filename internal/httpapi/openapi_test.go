@@ -96,7 +96,8 @@ func (s schemas) of(t reflect.Type) object {
 			continue
 		}
 		name, _, optional := strings.Cut(field.Tag.Get("json"), ",")
-		if properties[name] = s.of(field.Type); !optional {
+		properties[name] = s.of(field.Type)
+		if !optional {
 			required = append(required, name)
 		}
 	}
@@ -104,7 +105,8 @@ func (s schemas) of(t reflect.Type) object {
 	if strings.HasSuffix(t.PkgPath(), "/history") {
 		name = "History" + name
 	}
-	if s[name] = schema; required != nil {
+	s[name] = schema
+	if required != nil {
 		schema["required"] = required
 	}
 	return object{"$ref": "#/components/schemas/" + name}
@@ -230,7 +232,8 @@ func TestOpenAPI(t *testing.T) {
 		},
 	}, "", " ")
 	const path = "../../docs/reference/openapi.json"
-	if want = append(want, '\n'); err == nil && *updateOpenAPI {
+	want = append(want, '\n')
+	if err == nil && *updateOpenAPI {
 		err = os.WriteFile(path, want, 0o644)
 	}
 	if got, _ := os.ReadFile(path); err != nil || !bytes.Equal(got, want) {

@@ -59,7 +59,8 @@ func (s *server) showKey(ctx context.Context, r *request, values url.Values, v *
 		return err
 	}
 	end, expiredAt := cmp.Or(q.At, v.Now), time.Time{}
-	if v.NoRecord = record == nil; record != nil {
+	v.NoRecord = record == nil
+	if record != nil {
 		v.Leases, v.Sleeping = append([]tenure.View{*record}, v.Leases...), nil
 		if v.Fleet != "" && record.Record.Held {
 			v.Replica, _, _ = strings.Cut(record.Record.Owner, "/")
@@ -129,7 +130,8 @@ func (s *server) showLeases(ctx context.Context, r *request, values url.Values, 
 				v.Leases = append(v.Leases, view)
 			}
 		}
-		if listing.Cursor = page.Cursor; page.Cursor == "" || len(v.Leases) >= pageLeases {
+		listing.Cursor = page.Cursor
+		if page.Cursor == "" || len(v.Leases) >= pageLeases {
 			break
 		}
 	}
@@ -139,7 +141,8 @@ func (s *server) showLeases(ctx context.Context, r *request, values url.Values, 
 	if hidden {
 		v.Reveal = "?" + strings.TrimPrefix(values.Encode()+"&internal=1", "&")
 	}
-	if v.Listed = true; listing.Cursor != "" {
+	v.Listed = true
+	if listing.Cursor != "" {
 		values.Set("cursor", listing.Cursor)
 		v.More = "?" + values.Encode()
 	}

@@ -102,7 +102,8 @@ func (s *Sequencer) next() *entry {
 	s.takeAcquires(e)
 	s.takeTenures(e, 4)
 	s.takeRefused(e)
-	if s.setTimer(now); len(e.commands)+len(e.refused)+len(e.reads) == 0 {
+	s.setTimer(now)
+	if len(e.commands)+len(e.refused)+len(e.reads) == 0 {
 		e.recycle()
 		return nil
 	}
@@ -283,7 +284,8 @@ func (s *Sequencer) takeAbandoned(e *entry, now time.Duration) {
 			e.add(c, source{})
 			e.bytes += size(&c)
 		}
-		if w.slot = next; len(endings) < sweepMost {
+		w.slot = next
+		if len(endings) < sweepMost {
 			w.due = now + sweepEvery
 		}
 	}
@@ -363,7 +365,8 @@ func (s *Sequencer) takeHeads(e *entry, now time.Duration) {
 	done := 0
 	for ; done < len(s.queues.ready) && !e.full(4); done++ {
 		q := s.queues.ready[done]
-		if q.ready = false; q.waiters.Len() == 0 {
+		q.ready = false
+		if q.waiters.Len() == 0 {
 			continue
 		}
 		j := s.judge(q.key)
@@ -393,7 +396,8 @@ func (s *Sequencer) takeAcquires(e *entry) {
 	done := 0
 	for ; done < len(s.acquires) && !e.full(4); done++ {
 		acquire := s.acquires[done]
-		if s.queued--; acquire.req.ended {
+		s.queued--
+		if acquire.req.ended {
 			continue
 		}
 		c := *acquire.req.command(acquire.item)

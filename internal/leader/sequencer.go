@@ -390,7 +390,8 @@ func (r *Request) leftover(cause error, stands func(acquireID) bool) []tenure.Re
 
 // finish answers a read.
 func (r *Request) finish(index uint64, err error) {
-	if r.Index, r.Err = index, err; !r.ended {
+	r.Index, r.Err = index, err
+	if !r.ended {
 		r.Done(r)
 	}
 }

@@ -31,7 +31,8 @@ func (m *Machine) judge(l fsm.Lookup) Judgement {
 	switch number, standing := m.state.Marker(); {
 	case l.Record.Held:
 		seen, ok := m.sighted(l.Number.Slot, l.Record.Epoch, l.GrantIndex)
-		if j.Remaining = l.TTL; ok {
+		j.Remaining = l.TTL
+		if ok {
 			j.Remaining = seen.left(m.cfg.Clock.Now())
 		}
 		j.Grantable = ok && j.Remaining == 0

@@ -28,7 +28,8 @@ func Release(ctx context.Context, cluster Releaser, dead []string) (released int
 	for quiet := 0; ; {
 		found, err := releaseOnce(ctx, cluster, dead)
 		released += found
-		if quiet++; found > 0 || err != nil {
+		quiet++
+		if found > 0 || err != nil {
 			quiet = 0
 		}
 		if quiet == quietLook {

@@ -121,7 +121,8 @@ func TestHoldWrites(t *testing.T) {
 			await(t, "later writes", func() bool { return size(store) > checked })
 
 			// Peers and private files are no store.
-			if target.Ports, target.Dir = []string{port}, dir; network != "unix" {
+			target.Ports, target.Dir = []string{port}, dir
+			if network != "unix" {
 				if release, _, err := procs.HoldWrites(target); err == nil {
 					release()
 					t.Error("held a write that does not go to a store")

@@ -50,7 +50,8 @@ func (b Batch) Fail(err error) []tenure.Result {
 	results := make([]tenure.Result, len(b.Commands))
 	unavailable, ok := Unavailable(err).(*tenure.UnavailableError)
 	for i := range results {
-		if results[i].Err = err; ok {
+		results[i].Err = err
+		if ok {
 			of := *unavailable
 			of.Key = b.Commands[i].Key
 			results[i].Err = &of

@@ -164,7 +164,8 @@ func (p *Pool) startDial(addr string) *dial {
 			p.dialFailed(addr, d, fmt.Errorf("no connection to %s within %v: %w", addr, dialTimeout, context.DeadlineExceeded))
 		})
 		conn, peer, err := p.connect(addr)
-		if slow.Stop(); err != nil {
+		slow.Stop()
+		if err != nil {
 			p.dialFailed(addr, d, err)
 		} else if c := (&peerConn{conn: conn, peer: peer, began: began}); !p.adopt(addr, c) {
 			c.hangUp()
@@ -203,7 +204,8 @@ func (p *Pool) adopt(addr string, c *peerConn) bool {
 	if p.ctx.Err() != nil || old.works() && !old.rotated {
 		return false
 	}
-	if p.byAddr[addr] = c; old != nil {
+	p.byAddr[addr] = c
+	if old != nil {
 		p.running.Go(func() { p.drain(old) })
 	}
 	return true

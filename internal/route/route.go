@@ -136,7 +136,8 @@ func (c *routing) checkAll() {
 		end := c.batch.unit(i)
 		err := c.batch.checkUnit(i, end, largest)
 		for ; i < end; i++ {
-			if c.results[i].Err = err; err == nil {
+			c.results[i].Err = err
+			if err == nil {
 				c.open = append(c.open, i)
 			}
 		}

@@ -137,7 +137,8 @@ func (w *stateful) do(commands []fsm.Command) []fsm.Result {
 func (w *stateful) Lease(_ context.Context, b Batch) []tenure.Result {
 	c := &b.Commands[0]
 	if w.lose > 0 {
-		if w.lose--; w.apply {
+		w.lose--
+		if w.apply {
 			w.do(b.Commands)
 		}
 		if w.lose == 0 {

@@ -26,7 +26,8 @@ func TestLegacyPeersGetAdvice(t *testing.T) {
 			t.Fatalf("ReadHello = %v", err)
 		}
 		_ = RefuseLegacy(conn, err, "n1")
-		if conn.Flush(); strings.Count(response.String(), c.advice) != c.times {
+		conn.Flush()
+		if strings.Count(response.String(), c.advice) != c.times {
 			t.Errorf("response %q, want %q %d times", &response, c.advice, c.times)
 		}
 	}

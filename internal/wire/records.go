@@ -150,7 +150,8 @@ func AppendEvents(dst []byte, events []tenure.Event) []byte {
 	for i := range events {
 		e := &events[i]
 		dst = binary.AppendVarint(append(dst, byte(e.Kind)), int64(e.Index-index))
-		if index = e.Index; e.Kind != tenure.EventMissed {
+		index = e.Index
+		if e.Kind != tenure.EventMissed {
 			dst = appendRecord(dst, 0, &e.Record, before)
 			before = &e.Record
 		}
@@ -171,7 +172,8 @@ func (c *cursor) events(to *[]tenure.Event) {
 	for ; n > 0 && c.err == nil; n-- {
 		e := tenure.Event{Kind: tenure.EventKind(c.byte())}
 		index += uint64(c.varint())
-		if e.Index = index; e.Kind != tenure.EventMissed {
+		e.Index = index
+		if e.Kind != tenure.EventMissed {
 			c.record(c.byte(), &last)
 			e.Record = last
 		}
@@ -197,7 +199,8 @@ func AppendPage(dst []byte, p *tenure.Page) []byte {
 			head = viewExpired
 		}
 		dst = appendRecord(dst, head, &v.Record, before)
-		if before = &v.Record; v.Record.Held {
+		before = &v.Record
+		if v.Record.Held {
 			dst = binary.AppendUvarint(dst, packDuration(v.TTL))
 			dst = binary.AppendVarint(dst, int64(v.Index-index))
 			dst = binary.AppendUvarint(dst, packDuration(v.Remaining))

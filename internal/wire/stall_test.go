@@ -112,7 +112,8 @@ func TestAccountsAreSeparate(t *testing.T) {
 				go c.Call(context.Background(), op, 0, nil)
 			}
 			time.Sleep(time.Second)
-			if synctest.Wait(); admitted[op] != share {
+			synctest.Wait()
+			if admitted[op] != share {
 				t.Errorf("%d requests of operation %d were admitted, want %d", admitted[op], op, share)
 			}
 		}

@@ -28,7 +28,8 @@ func checkLater(h *history.History, f *Finding) {
 		var reads, acknowledged []*history.Op
 		for _, op := range byKey[key] {
 			if op.Invoke.F == history.Put && op.Outcome != history.Fail {
-				if writes[op.Invoke.Value] = op; op.Outcome == history.OK {
+				writes[op.Invoke.Value] = op
+				if op.Outcome == history.OK {
 					acknowledged = append(acknowledged, op)
 				}
 			} else if op.Invoke.F == history.List && op.Outcome == history.OK {
@@ -61,7 +62,8 @@ func checkLater(h *history.History, f *Finding) {
 				decided, starved = false, true // a service that was starved throughout the run has a backlog
 				continue
 			}
-			if decided = true; i >= 0 {
+			decided = true
+			if i >= 0 {
 				w := acknowledged[i]
 				f.violate(Violation{
 					Rule: "R1", Claim: ClaimB, Key: key, From: w.Return, To: read.Return,

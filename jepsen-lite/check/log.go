@@ -445,7 +445,8 @@ func (f *Finding) wrongDenials(h *history.History, r *replayed) {
 			if op.Call > by {
 				break
 			}
-			if last = op; op.Outcome != history.Fail {
+			last = op
+			if op.Outcome != history.Fail {
 				last = nil
 				break
 			}

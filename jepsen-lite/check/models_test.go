@@ -133,7 +133,8 @@ func TestLinearizableHistoriesPass(t *testing.T) {
 			default:
 				c.write(from, to, i, history.OK)
 			}
-			if state++; model == history.ModelRegister {
+			state++
+			if model == history.ModelRegister {
 				state = i
 			}
 		}

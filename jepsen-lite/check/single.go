@@ -114,7 +114,8 @@ func checkSingle(h *history.History, f *Finding) {
 			end.anonymous = max(end.anonymous, a.number)
 			last := i == len(all)-1
 			alone := a.read != nil && busy < a.call && (last || a.ret < all[i+1].call)
-			if busy = max(busy, a.ret); a.read != nil {
+			busy = max(busy, a.ret)
+			if a.read != nil {
 				f.Looked++
 			}
 			if !alone && !last {

@@ -225,7 +225,8 @@ func (t *attempt) reopenByPausing(ctx context.Context, resumeVictim nemesis.Heal
 		}
 		done := t.waiting("a takeover from "+r.Name, t.limit)
 		_, left := persistAll(ctx, t.read, t.keys, t.except(r), t.ttl, t.limit)
-		if done(); len(left) > 0 {
+		done()
+		if len(left) > 0 {
 			return t.unserved(left[0], r, t.limit)
 		}
 		if err := resume(ctx); err != nil {

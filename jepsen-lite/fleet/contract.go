@@ -290,7 +290,8 @@ func (t *trial) add(ctx context.Context, r Replica) error {
 
 func (t *trial) read(ctx context.Context, r Replica) ([]uint64, error) {
 	found, err := t.list(ctx, startClient, r, t.key)
-	if t.unreadable = errors.Is(err, errors.ErrUnsupported); err != nil {
+	t.unreadable = errors.Is(err, errors.ErrUnsupported)
+	if err != nil {
 		return nil, err
 	}
 	t.readable, t.readEpochs = true, t.readEpochs || found.Epoch != 0

@@ -16,7 +16,8 @@ func TestDeprecatedPlanRoundTrip(t *testing.T) {
 	if read, err := ReadFile(path); err != nil || len(p.Faults) == 0 || !reflect.DeepEqual(read, p) {
 		t.Errorf("read %+v, %v; wrote %+v", read, err, p)
 	}
-	if p.Replicas = 0; p.Validate() == nil {
+	p.Replicas = 0
+	if p.Validate() == nil {
 		t.Error("a plan without replicas is valid")
 	}
 }

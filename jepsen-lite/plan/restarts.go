@@ -69,7 +69,8 @@ func (d *drawing) onlyRestarts() {
 		if f.Ends() > time.Duration(p.Safety) {
 			break
 		}
-		if d.replica(&f); !p.downs(k, &f) { // those with a node die with it
+		d.replica(&f)
+		if !p.downs(k, &f) { // those with a node die with it
 			d.try(k, f)
 		}
 	}

@@ -143,7 +143,8 @@ func TestStarvedRunIsUnknown(t *testing.T) {
 	for acknowledged, want := range map[uint64]string{5: "UNKNOWN", 33: "VALID"} {
 		s := paused()
 		for v := uint64(1); v <= 100; v++ {
-			if s.write(1500, 1600, "", 0, 100+v); v <= acknowledged { // failures during a fault do not count
+			s.write(1500, 1600, "", 0, 100+v)
+			if v <= acknowledged { // failures during a fault do not count
 				s.write(10, 20, "r1", 1, v)
 			} else {
 				s.write(10, 20, "", 0, v)

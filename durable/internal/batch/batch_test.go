@@ -34,7 +34,8 @@ func TestAbandonedBatchPassesItsLaneOnOnce(t *testing.T) {
 			if len(started) > 0 {
 				got = <-started
 			}
-			if slices.Sort(got); !slices.Equal(got, want) {
+			slices.Sort(got)
+			if !slices.Equal(got, want) {
 				t.Errorf("batch %v has started, want %v", got, want)
 			}
 		}

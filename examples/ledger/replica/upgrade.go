@@ -59,7 +59,8 @@ func (s *upgradingStore) adoptKeys(ctx context.Context, n *node.Node, h *holder.
 				}
 			}
 		}
-		if listing.Cursor = page.Cursor; page.Cursor == "" {
+		listing.Cursor = page.Cursor
+		if page.Cursor == "" {
 			return nil
 		}
 	}

@@ -50,7 +50,8 @@ func (t *Tenant) Note(entry string, now time.Time) Round {
 	case t.all == 0:
 		t.since = now
 	case now.Sub(t.began) < roundTime:
-		if t.all++; entry != t.entry {
+		t.all++
+		if entry != t.entry {
 			t.strays++
 		}
 		return Open

@@ -134,8 +134,10 @@ func (s *Scheduler) remover() string { return string(s.Keys) + "/remove" }
 func (s *Scheduler) put(key string, exists bool) {
 	if h, tenant, ok := parseHint(key); ok && s.Hints {
 		e := s.entry(tenant)
-		if e.hints = slices.DeleteFunc(e.hints, func(other hint) bool { return other == h }); exists {
-			if e.hints = append(e.hints, h); e.tenure == nil && h.at > now() {
+		e.hints = slices.DeleteFunc(e.hints, func(other hint) bool { return other == h })
+		if exists {
+			e.hints = append(e.hints, h)
+			if e.tenure == nil && h.at > now() {
 				e.notBefore = 0 // another replica has rescheduled the work
 			}
 		}
@@ -282,7 +284,8 @@ func (s *Scheduler) run(ctx context.Context, e *entry, free func()) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.finish(e, err, ctx.Err() != nil); release != nil {
+	s.finish(e, err, ctx.Err() != nil)
+	if release != nil {
 		pause := time.Duration(max(e.notBefore-now(), 0)) * time.Millisecond
 		time.AfterFunc(min(pause, stayAwake)+minRecheck, release)
 	}
@@ -341,20 +344,23 @@ func (s *Scheduler) start(e *entry) {
 func (s *Scheduler) finish(e *entry, err error, cancelled bool) {
 	switch e.cancel = nil; {
 	case err == nil:
-		if s.recovered(e); e.earliest() <= now() && e.due > now() { // a hint of a later tenure
+		s.recovered(e)
+		if e.earliest() <= now() && e.due > now() { // a hint of a later tenure
 			s.leaveToOthers(e)
 		}
 	case cancelled || errors.Is(err, ErrElsewhere):
 		s.leaveToOthers(e)
 	case errors.Is(err, errStillDue):
 		pause, stuck := e.repeated(e.due)
-		if e.notBefore = after(pause); !stuck {
+		e.notBefore = after(pause)
+		if !stuck {
 			err = nil
 		}
 		s.report(e, err)
 	default:
 		pause, reportable := e.failed(!e.entered && s.Busy(err))
-		if e.notBefore = after(pause); reportable {
+		e.notBefore = after(pause)
+		if reportable {
 			s.report(e, err)
 		}
 	}
@@ -410,7 +416,8 @@ func (s *Scheduler) update(e *entry) {
 	unused := e.tenure == nil && len(e.hints) == 0
 	at := max(e.earliest(), e.notBefore)
 	if e.cancel != nil {
-		if at = never; unused && !e.entered {
+		at = never
+		if unused && !e.entered {
 			e.cancel() // a wake would create a deleted tenant again
 		}
 	} else if unused && e.keepUntil <= now() {
@@ -423,7 +430,8 @@ func (s *Scheduler) update(e *entry) {
 	}
 	if e.index < 0 && at != never {
 		e.at = at
-		if heap.Push(&s.queue, e); e.index == 0 {
+		heap.Push(&s.queue, e)
+		if e.index == 0 {
 			task.Signal(s.changed)
 		}
 	}

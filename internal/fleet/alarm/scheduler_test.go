@@ -24,7 +24,8 @@ func TestOverloadDoesNotLengthenTheBackoff(t *testing.T) {
 		if e.notBefore != after(8*time.Second) || reports != refusals-busyFailures {
 			t.Errorf("after refusals: retry at %d (now %d), %d reports", e.notBefore, now(), reports)
 		}
-		if s.finish(e, errors.New("transient"), false); e.notBefore != after(16*time.Second) {
+		s.finish(e, errors.New("transient"), false)
+		if e.notBefore != after(16*time.Second) {
 			t.Errorf("after one error: retry at %d (now %d)", e.notBefore, now())
 		}
 	})

@@ -281,7 +281,8 @@ func (t *Tenure) Close(sleeps bool) {
 		_ = t.correct(ctx, true) // an outdated hint causes a wake, which corrects it
 	}
 	t.withEntry(func(e *entry) {
-		if e.tenure, e.timer = nil, never; t.open != nil {
+		e.tenure, e.timer = nil, never
+		if t.open != nil {
 			t.cancelOpen()
 		}
 		if !s.Hints && (e.cancel != nil || e.failures+e.repeats > 0) { // the failure itself may reopen the tenant

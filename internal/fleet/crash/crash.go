@@ -109,7 +109,8 @@ func (w *Watch) trial(ctx context.Context, name, call string, failed state.Suspi
 			remove = write(true) // a note would not outlast the next trial of so long a call
 			outdated()
 		}
-		if remove(); context.Cause(running) == errPassed {
+		remove()
+		if context.Cause(running) == errPassed {
 			w.clear(failed)
 			if failed.Crashes > 0 {
 				w.awaitCleared(name, call)
@@ -121,7 +122,8 @@ func (w *Watch) trial(ctx context.Context, name, call string, failed state.Suspi
 		if passed {
 			stop(errPassed)
 		}
-		if stop(nil); failed.Crashes > 0 { // or a kill just after the call would quarantine the tenant
+		stop(nil)
+		if failed.Crashes > 0 { // or a kill just after the call would quarantine the tenant
 			cleanup.WaitFor(evidenceWait)
 		}
 	}, nil
@@ -174,7 +176,8 @@ func (w *Watch) clear(s state.Suspicion) {
 func (w *Watch) HoldOpening() (end func()) {
 	w.mu.Lock()
 	written := w.written
-	if w.calls++; written == nil {
+	w.calls++
+	if written == nil {
 		written = make(chan struct{})
 		w.written, w.keys = written, w.keys+1
 		n := w.keys

@@ -84,8 +84,10 @@ func (w *Watch) endProbation(lease *holder.Lease, ran bool, slept func() bool, r
 		case <-w.Work.Life.Done():
 		}
 	}
-	if remove(); passed {
-		if task.Sleep(w.Work.Life, time.Until(end)); w.Work.Life.Err() == nil {
+	remove()
+	if passed {
+		task.Sleep(w.Work.Life, time.Until(end))
+		if w.Work.Life.Err() == nil {
 			w.clear(earlier)
 		}
 	}

@@ -109,7 +109,8 @@ func (x *Exchange) prepareBody() (*outBody, error) {
 		head = make([]byte, r.ContentLength)
 		var n int
 		n, err = body.Read(head)
-		if head = head[:n]; err == nil && int64(n) == r.ContentLength && r.Trailer == nil {
+		head = head[:n]
+		if err == nil && int64(n) == r.ContentLength && r.Trailer == nil {
 			err = io.EOF
 		}
 	}

@@ -90,7 +90,8 @@ func (d *deadline) update(change func()) {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if change(); d.lifted && d.blocked {
+	change()
+	if d.lifted && d.blocked {
 		_ = d.set(time.Now().Add(max(d.timeout, clientStall)))
 	} else if d.lifted {
 		_ = d.set(time.Time{})

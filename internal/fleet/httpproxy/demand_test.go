@@ -28,7 +28,8 @@ func TestOnDemand(t *testing.T) {
 		c.Patience = time.Second
 		c.Tenants = fleet.OnDemand(fleet.Demand{Idle: time.Hour, MaxOpen: 1, Exists: func(_ context.Context, name string) (bool, error) { return name != "ann-typo", nil }})
 		c.Erase = func(_ context.Context, name string, _ *holder.Lease) error {
-			if erased.Add(1); name == "ann-stuck" {
+			erased.Add(1)
+			if name == "ann-stuck" {
 				return errors.New("secret")
 			}
 			return nil

@@ -44,7 +44,8 @@ func (e *envelope) replace(h http.Header, name string, values ...string) {
 	for _, value := range h[name] {
 		e.add(keyHeader, name+":"+value)
 	}
-	if h[name] = values; values == nil {
+	h[name] = values
+	if values == nil {
 		delete(h, name)
 	}
 }

@@ -10,7 +10,8 @@ import (
 // later changes count only as trailers.
 func (a *Response) freezeHeader() {
 	if a.frozen == nil && !a.streams {
-		if a.frozen = noHeader; len(a.Header()) > 0 {
+		a.frozen = noHeader
+		if len(a.Header()) > 0 {
 			a.frozen = a.Header().Clone()
 		}
 	}

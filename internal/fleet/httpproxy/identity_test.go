@@ -41,7 +41,8 @@ func TestAddressReused(t *testing.T) {
 				s := newService(t)
 				s.handshake, s.routes = mode == "listener", routes
 				s.configure = func(c *fleet.Config[string]) {
-					if impatient(c); mode == "opaque transport" {
+					impatient(c)
+					if mode == "opaque transport" {
 						c.Transport = opaque{&http.Transport{}}
 					}
 				}

@@ -212,7 +212,8 @@ func (p *Proxy) restore(arrived *http.Request) (*http.Request, origin) {
 		}
 	}
 	r.ProtoMajor, r.ProtoMinor, _ = http.ParseHTTPVersion(r.Proto)
-	if r.TransferEncoding = nil; r.ContentLength < 0 && r.ProtoMajor == 1 {
+	r.TransferEncoding = nil
+	if r.ContentLength < 0 && r.ProtoMajor == 1 {
 		r.TransferEncoding = []string{"chunked"}
 	}
 	return r, o

@@ -104,11 +104,13 @@ func (a *attempt) copyHeader(h http.Header, e *envelope) {
 		case "Keep-Alive", "Proxy-Connection", "Proxy-Authorization":
 			e.replace(h, name)
 		case "Connection", "Upgrade":
-			if e.replace(h, name); upgrade != "" {
+			e.replace(h, name)
+			if upgrade != "" {
 				h[name] = values
 			}
 		case "Te":
-			if e.replace(h, name); hasToken(values, "trailers") {
+			e.replace(h, name)
+			if hasToken(values, "trailers") {
 				h[name] = []string{"trailers"}
 			}
 		case "Idempotency-Key", "X-Idempotency-Key":

@@ -198,7 +198,8 @@ func (a *Response) Write(data []byte) (n int, err error) {
 	if a.dropped != nil {
 		return 0, a.dropped
 	}
-	if a.freezeHeader(); !a.streams && a.kept.Len()+len(data) <= mostKept {
+	a.freezeHeader()
+	if !a.streams && a.kept.Len()+len(data) <= mostKept {
 		return a.kept.Write(data)
 	}
 	err = a.send(func() (err error) {

@@ -158,7 +158,8 @@ func TestServerChangesBehindSidecar(t *testing.T) {
 	defer other.Close()
 	s := newService(t)
 	s.configure = func(c *fleet.Config[string]) {
-		if impatient(c); c.Replica == "owner" {
+		impatient(c)
+		if c.Replica == "owner" {
 			backend.Store(&url.URL{Scheme: "http", Host: c.Addr})
 			c.Addr = sidecar.URL
 		}

@@ -29,7 +29,8 @@ func TestOwnerWithoutTheRoute(t *testing.T) {
 				s := newService(t)
 				s.handshake = handshake
 				s.configure = func(c *fleet.Config[string]) {
-					if impatient(c); c.Replica == "gateway" {
+					impatient(c)
+					if c.Replica == "gateway" {
 						c.Open = nil
 					}
 				}
@@ -39,12 +40,14 @@ func TestOwnerWithoutTheRoute(t *testing.T) {
 							return fleet.ErrNoTenant
 						}
 						w.WriteHeader(http.StatusNotFound)
-						if io.WriteString(w, "no such note"); r.URL.RawQuery == "flush" {
+						io.WriteString(w, "no such note")
+						if r.URL.RawQuery == "flush" {
 							w.(http.Flusher).Flush()
 						}
 						return nil
 					})
-					if mux.Handle("GET /notes", h); r.name != "owner" {
+					mux.Handle("GET /notes", h)
+					if r.name != "owner" {
 						mux.Handle("POST /notes", h)
 						mux.Handle("GET /new", h)
 					}

@@ -80,7 +80,8 @@ func (s *search) checkRest() {
 	rests := make([]bool, len(s.nodes))
 	for len(pending) > 0 {
 		n := pending[len(pending)-1]
-		if pending = pending[:len(pending)-1]; !rests[n] {
+		pending = pending[:len(pending)-1]
+		if !rests[n] {
 			rests[n], pending = true, append(pending, s.nodes[n].sources...)
 		}
 	}

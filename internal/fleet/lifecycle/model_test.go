@@ -138,7 +138,8 @@ func (w *world) step(i id, e Event) {
 			r.busy, r.effect = false, 0
 		default:
 			w.check(!r.busy || r.effect == QueueClose && effect == HoldRequests, oneEffect)
-			if r.busy, r.effect = true, effect; effect == ReleaseToTaker {
+			r.busy, r.effect = true, effect
+			if effect == ReleaseToTaker {
 				r.to = r.table.ticket
 			}
 		}
@@ -147,7 +148,8 @@ func (w *world) step(i id, e Event) {
 
 // grant starts a tenure, or ends one if to is 0.
 func (w *world) grant(to id, named uint8) {
-	if w.owner, w.named, w.expires, w.plan = to, named, false, 0; to != 0 {
+	w.owner, w.named, w.expires, w.plan = to, named, false, 0
+	if to != 0 {
 		w.epoch++
 	}
 }
@@ -174,13 +176,15 @@ func (w *world) complete(i id) bool {
 	e := Event{Kind: Acquired}
 	switch r.effect {
 	case Admit:
-		if e.Kind = Admitted; !r.request {
+		e.Kind = Admitted
+		if !r.request {
 			e.Kind = Failed
 		}
 	case Pace:
 		e.Kind = Paced
 	case Announce:
-		if e.Kind = Failed; w.taker == 0 {
+		e.Kind = Failed
+		if w.taker == 0 {
 			w.ticket++
 			w.taker, r.ticket, e.Kind = i, w.ticket, Announced
 		}
@@ -205,7 +209,8 @@ func (w *world) complete(i id) bool {
 			w.named, r.asked = 0, w.named != 0 && w.named != ownAcquire
 		}
 	case CallOpen:
-		if e.Kind = Failed; r.gate == Held || r.Phase == Stuck {
+		e.Kind = Failed
+		if r.gate == Held || r.Phase == Stuck {
 			w.callOpen(i)
 			r.open, e.Kind = true, Opened
 		}

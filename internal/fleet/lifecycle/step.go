@@ -92,7 +92,8 @@ func (s *step) handle(e Event) {
 			s.enter(Serving, ResumeRequests, QueueClose)
 		}
 	case Quiet:
-		if s.do(CallClose); s.Phase != Stuck {
+		s.do(CallClose)
+		if s.Phase != Stuck {
 			s.Phase = Closing
 		}
 	case Closed:
@@ -330,7 +331,8 @@ func (s *step) released() {
 		return
 	}
 	deletes := s.Reason == Delete
-	if s.Tenant = (Tenant{Attempt: Retake}); deletes { // any other reason has ended with its tenure
+	s.Tenant = (Tenant{Attempt: Retake})
+	if deletes { // any other reason has ended with its tenure
 		s.Reason = Delete
 	}
 	s.enter(Acquiring, CollectOwn)
@@ -348,7 +350,8 @@ func (s *step) unreleased() {
 
 // giveBack releases the tenure that the table shows.
 func (s *step) giveBack() {
-	if s.Tenant = (Tenant{}); !s.view.Leased { // otherwise only that lease may end it, which closes the gate first
+	s.Tenant = (Tenant{})
+	if !s.view.Leased { // otherwise only that lease may end it, which closes the gate first
 		s.Epoch = s.view.Epoch
 		s.enter(Releasing, GiveBack)
 	}

@@ -83,7 +83,8 @@ func (r *Report) shorten(excess int) bool {
 		r.Reply = &reply
 		if reply.Error != nil {
 			p := *reply.Error
-			if reply.Error = &p; cut(&p.Cause, excess, 120) {
+			reply.Error = &p
+			if cut(&p.Cause, excess, 120) {
 				return true
 			}
 		}

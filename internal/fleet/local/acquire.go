@@ -87,7 +87,8 @@ func (s *Tenants[T]) try(r *record[T], done lifecycle.Kind, run stage[T]) {
 	if a.ctx == nil {
 		a.ctx, a.cancel = context.WithTimeoutCause(s.Work.Life, s.MoveTime, errNotHandedOver)
 	}
-	if a.next = (pendingStage[T]{run, done}); a.continues {
+	a.next = (pendingStage[T]{run, done})
+	if a.continues {
 		return
 	}
 	ctx, next := a.ctx, a.next

@@ -88,7 +88,8 @@ func (f *follower[T]) note(r *record[T], entry string, now time.Time) {
 	delete(f.due, r.name)
 	if to := s.table.Named(entry); to != nil { // otherwise it came through a gateway
 		f.lastRound = now
-		if f.tally.Add(round); round == affinity.Settled && f.steady && !s.isMe(to) {
+		f.tally.Add(round)
+		if round == affinity.Settled && f.steady && !s.isMe(to) {
 			f.due[r.name] = departure{to: to.Owner, epoch: r.Epoch}
 		}
 	}
@@ -119,7 +120,8 @@ func (f *follower[T]) run() {
 			s.Affinity.Announce(steady)
 		}
 		signs.Set(s.Work.Life, s.Work, s.Holder, keys)
-		if pause = followEvery; len(keys) > 0 {
+		pause = followEvery
+		if len(keys) > 0 {
 			pause = followPause
 		}
 	}

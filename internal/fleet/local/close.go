@@ -244,9 +244,11 @@ func (s *Tenants[T]) callClose(r *record[T], p *tenancy[T]) {
 	p.cancel(ErrMoved)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if t.complete(call.Err == nil); call.Err != nil {
+	t.complete(call.Err == nil)
+	if call.Err != nil {
 		s.log.Log(hclog.Warn, closeFailed, r.name, call.Err)
-		if r.lastErr, p.closing.err = call.Err, call.Err; s.unclean != nil {
+		r.lastErr, p.closing.err = call.Err, call.Err
+		if s.unclean != nil {
 			s.unclean[r.name] = call.Err
 		}
 	}

@@ -85,7 +85,8 @@ func (s *Tenants[T]) startDelete(r *record[T], q *Query) (result <-chan error, c
 	defer s.mu.Unlock()
 	mine, err := s.responsible(r.name, s.eraser)
 	if r.deletion == nil {
-		if s.step(r.name, lifecycle.Event{Kind: lifecycle.DeleteRequested, Chosen: mine}); r.deletion != nil {
+		s.step(r.name, lifecycle.Event{Kind: lifecycle.DeleteRequested, Chosen: mine})
+		if r.deletion != nil {
 			result, r.deletion.valid, err = r.deletion.result, q.Valid, nil
 		}
 	}

@@ -107,7 +107,8 @@ func (s *Tenants[T]) open(r *record[T], a *attempt[T], t, admitted *turn) {
 		t = <-started
 	})
 	if err != nil || !wanted() {
-		if free(); err == nil {
+		free()
+		if err == nil {
 			done(false)
 		}
 		s.finish(r, lifecycle.Failed, err)
@@ -119,7 +120,8 @@ func (s *Tenants[T]) open(r *record[T], a *attempt[T], t, admitted *turn) {
 	a.tenancy, p.opened = p, ctx
 	p.ctx, p.cancelCtx = context.WithCancelCause(context.Background())
 	s.mu.Lock()
-	if a.cancelOpen = cancel; r.waiters.deletes > 0 {
+	a.cancelOpen = cancel
+	if r.waiters.deletes > 0 {
 		cancel(errDeleting)
 	}
 	marked, endMark := withTurn(ctx, r.waiters.creates > 0)
@@ -144,7 +146,8 @@ func (s *Tenants[T]) open(r *record[T], a *attempt[T], t, admitted *turn) {
 		s.Opened(r.name, p.took, errSlow)
 		p.requests.hold()
 		s.timedOut(r, p, "Open")
-		if <-call.Returned; call.Err == nil {
+		<-call.Returned
+		if call.Err == nil {
 			s.deliver(r, lifecycle.Opened)
 		} else {
 			s.deliver(r, lifecycle.OpenFailed)

@@ -46,7 +46,8 @@ func (s *Tenants[T]) release(r *record[T], to *tenure.Successor) {
 			return
 		}
 		s.table.Tenant(r.name).Ended(lease.Epoch())
-		if s.signal(r.name, lifecycle.Released); r.Attempt == lifecycle.Retake {
+		s.signal(r.name, lifecycle.Released)
+		if r.Attempt == lifecycle.Retake {
 			r.attempt.requestID = to.RequestID
 		}
 	})

@@ -18,7 +18,8 @@ func (e closeError) Error() string {
 	var text strings.Builder
 	fmt.Fprintf(&text, "%d of the replica's tenants did not close cleanly:", len(e))
 	for i, name := range slices.Sorted(maps.Keys(e)) {
-		if fmt.Fprintf(&text, " %q", name); i < causesShown {
+		fmt.Fprintf(&text, " %q", name)
+		if i < causesShown {
 			fmt.Fprintf(&text, " (%v)", e[name])
 		}
 	}

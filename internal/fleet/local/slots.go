@@ -54,7 +54,8 @@ func (s *slots) grant() {
 func (s *slots) take(r *slot) {
 	s.withdraw(r)
 	r.element, r.touched = s.byUse.PushBack(r), time.Now()
-	if s.taken[r.tenant] = r; r.background {
+	s.taken[r.tenant] = r
+	if r.background {
 		s.background++
 	}
 	close(r.granted)

@@ -32,14 +32,16 @@ func TestWaitInARequestEndsWithEachCause(t *testing.T) {
 			for range cap(results) {
 				go func() { results <- ctxwait.Receive(ctx, ready) }()
 			}
-			if synctest.Wait(); len(results) > 0 {
+			synctest.Wait()
+			if len(results) > 0 {
 				t.Fatalf("%s: the wait ended early", cause)
 			}
 			map[string]func(){
 				"ready": func() { close(ready) }, "parent": cancelParent, "tenancy": cancelTenancy,
 				"lease": func() { _ = lease.Release(t.Context()) }, "interrupt": ctx.interrupt, "end": ctx.end,
 			}[cause]()
-			if synctest.Wait(); len(results) < cap(results) {
+			synctest.Wait()
+			if len(results) < cap(results) {
 				t.Fatalf("%s: the wait continues", cause)
 			}
 			if err := <-results; (err == nil) != (cause == "ready") || ctx.isBound.Load() != (err != nil) {

@@ -31,7 +31,8 @@ func (d *onDemand[T]) wakeClass(r *record[T], a *attempt[T]) (c class, wanted fu
 	s := d.s
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if c = interactive; a.background {
+	c = interactive
+	if a.background {
 		c = background
 	}
 	return c, func() bool { // a request that is not background work starts its own attempt
@@ -125,7 +126,8 @@ func (d *onDemand[T]) checkExists(ctx context.Context, r *record[T], a *attempt[
 		}
 		return err
 	})
-	if err = context.DeadlineExceeded; call.Wait(limited, 0) {
+	err = context.DeadlineExceeded
+	if call.Wait(limited, 0) {
 		err = call.Err
 	}
 	if err == nil || ctx.Err() != nil {

@@ -263,7 +263,8 @@ func TestRoundUpMatchesProtocol1(t *testing.T) {
 					want, highest = i, rank
 				}
 			}
-			if loads[want]++; step.To != want {
+			loads[want]++
+			if step.To != want {
 				t.Fatalf("%+v, want replica %d", step, want)
 			}
 		}

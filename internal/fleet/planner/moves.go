@@ -71,7 +71,8 @@ func (p *Planner) nextMoves() (next []move) {
 					moving[to]++
 				}
 			}
-			if p.backlog[to] = queue; len(queue) == 0 {
+			p.backlog[to] = queue
+			if len(queue) == 0 {
 				delete(p.backlog, to)
 			}
 		}

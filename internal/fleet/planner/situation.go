@@ -122,7 +122,8 @@ func (p *Planner) situation(table *state.Table, now time.Time) (s situation) {
 	s.busy = slices.ContainsFunc(peers, func(r *state.Peer) bool { return r.Backlog })
 	routed := slices.ContainsFunc(peers, (*state.Peer).Steady) // each move would add a hop, and be undone
 	if weighed && !capped && !routed && !s.busy && !table.AnyLostStore() && (s.calm || now.Sub(p.calm) >= longestUnrest) {
-		if s.Balance = placement.BalanceBig; p.evening {
+		s.Balance = placement.BalanceBig
+		if p.evening {
 			s.Balance = placement.BalanceAll
 		}
 	}

@@ -47,7 +47,8 @@ func planMinutes(tb testing.TB, minutes, replicas, tenants int, weight func(tena
 				t := s.tenants[m.Tenant]
 				table.Put(tenure.Record{Key: table.Keys.Tenant(t.Name), Owner: s.peers[m.To].Owner, Epoch: t.Epoch + 1, Held: true}, now)
 			}
-			if p.evening = len(steps) > 0; minute >= 10 {
+			p.evening = len(steps) > 0
+			if minute >= 10 {
 				moves += len(steps)
 			}
 		}

@@ -109,7 +109,8 @@ func (l *Limiter) tick() {
 		l.releaseStreams(now)
 	}
 	s.finished, s.typical, s.queued = c.finished, c.typical, l.waiting-c.waiting
-	if c.record(s, l.cpus); c.light() && (s.delay <= maxLightDelay || s.overlapped()) {
+	c.record(s, l.cpus)
+	if c.light() && (s.delay <= maxLightDelay || s.overlapped()) {
 		c.lightUntil = now.Add(maxLightDelay)
 	}
 	if l.auto {
@@ -134,7 +135,8 @@ func (l *Limiter) releaseStreams(now time.Time) {
 func (l *Limiter) adapt(s sample) int {
 	running, tolerated := l.running.Len(), l.control.tolerated()
 	demand := running + l.waiting
-	if l.control.unqueued += s.elapsed; demand > l.limit {
+	l.control.unqueued += s.elapsed
+	if demand > l.limit {
 		l.control.unqueued = 0
 	}
 	switch {

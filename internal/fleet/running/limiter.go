@@ -165,7 +165,8 @@ func (l *Limiter) enqueue(name string) (*Slot, error) {
 	s := &Slot{limiter: l, tenant: t, granted: make(chan struct{})}
 	s.element = t.waiters.PushBack(s)
 	l.waiting++
-	if l.review(t); t.waiters.Len() == 1 && t.turn != nil && l.shedding() {
+	l.review(t)
+	if t.waiters.Len() == 1 && t.turn != nil && l.shedding() {
 		l.turns.MoveToFront(t.turn)
 	}
 	l.dispatch()
@@ -262,7 +263,8 @@ func (l *Limiter) review(t *tenant) {
 	}
 	if t.running+t.waiters.Len() == 0 {
 		delete(l.tenants, t.name)
-		if t.name = ""; len(l.spare) < maxSpare {
+		t.name = ""
+		if len(l.spare) < maxSpare {
 			l.spare = append(l.spare, t)
 		}
 	}

@@ -59,7 +59,8 @@ func TestFixedLimit(t *testing.T) {
 					}
 				})
 			}
-			if synctest.Wait(); running.Load() != int32(c.want) {
+			synctest.Wait()
+			if running.Load() != int32(c.want) {
 				t.Errorf("%+v: %d calls run", c, running.Load())
 			}
 			calls.Wait()
@@ -88,7 +89,8 @@ func TestOrder(t *testing.T) {
 			}
 			first.Release()
 			first.Release()
-			if synctest.Wait(); !slices.Equal(order, c.want) {
+			synctest.Wait()
+			if !slices.Equal(order, c.want) {
 				t.Errorf("shedding=%t: got %v, want %v", c.shedding, order, c.want)
 			}
 			wantEmpty(t, l)
@@ -159,7 +161,8 @@ func TestLongCallsLoseTheirSlots(t *testing.T) {
 		if waited := time.Since(began); err != nil || waited != time.Second {
 			t.Fatalf("after %v: %v", waited, err)
 		}
-		if stream.Release(); l.TryAcquire("b") != nil {
+		stream.Release()
+		if l.TryAcquire("b") != nil {
 			t.Error("a slot was released twice")
 		}
 		next.Release()
@@ -185,7 +188,8 @@ func TestOverloadCompletesItsCapacity(t *testing.T) {
 				})
 				time.Sleep(work / limit / 2)
 			}
-			if calls.Wait(); completed.Load() < capacity*9/10 {
+			calls.Wait()
+			if completed.Load() < capacity*9/10 {
 				t.Errorf("%d tenants: %d calls completed in time, with a capacity of %d", tenants, completed.Load(), capacity)
 			}
 			wantEmpty(t, l)
@@ -344,7 +348,8 @@ func TestShortCallsDoNotAdmitLongOnes(t *testing.T) {
 		for i := range 2000 {
 			calls.Go(func() {
 				_ = call(t.Context(), l, "a", func() { // some time out
-					if charge(lightCost / 10); i%2 == 0 {
+					charge(lightCost / 10)
+					if i%2 == 0 {
 						admitted.Add(1)
 						time.Sleep(wait)
 					} else {
@@ -378,7 +383,8 @@ func TestOnlyLightCallsSkipTheYield(t *testing.T) {
 			}
 			calls.Wait()
 			s := l.TryAcquire("a")
-			if s.Release(); s.light != (cost < lightCost) {
+			s.Release()
+			if s.light != (cost < lightCost) {
 				t.Errorf("after calls of %v, light is %t", cost, s.light)
 			}
 		}
@@ -400,7 +406,8 @@ func TestAutoDoesNotThrottleWaitingCalls(t *testing.T) {
 				}
 			})
 		}
-		if calls.Wait(); completed.Load() < clients*rounds*9/10 {
+		calls.Wait()
+		if completed.Load() < clients*rounds*9/10 {
 			t.Errorf("%d calls completed, and %d would without a limit", completed.Load(), clients*rounds)
 		}
 		wantEmpty(t, l)

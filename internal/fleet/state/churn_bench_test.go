@@ -27,11 +27,13 @@ func BenchmarkChurn(b *testing.B) {
 				table := NewTable("large")
 				table.SetOnDemand()
 				traffic = applyResponses(b, table, wakes)
-				if heap = liveHeap(b) - empty; table.Len() != tenants {
+				heap = liveHeap(b) - empty
+				if table.Len() != tenants {
 					b.Fatalf("%d tenants are awake, want %d", table.Len(), tenants)
 				}
 				traffic += applyResponses(b, table, sleeps)
-				if table.Prune("", func(string) bool { return false }, time.Now(), func() {}); table.Len() != 0 {
+				table.Prune("", func(string) bool { return false }, time.Now(), func() {})
+				if table.Len() != 0 {
 					b.Fatalf("%d sleeping tenants remain", table.Len())
 				}
 			}

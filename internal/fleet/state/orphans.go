@@ -133,7 +133,8 @@ func (t *Table) OrphansFor(owner string, now time.Time) (mine []*Tenant) {
 	}
 	for _, step := range placement.Plan(s) {
 		n, to := list[step.Tenant], peers[step.To]
-		if n.Offer(to, now); to.Owner == owner {
+		n.Offer(to, now)
+		if to.Owner == owner {
 			mine = append(mine, n)
 		}
 	}

@@ -48,7 +48,8 @@ func (t *Table) failedProbations(name string) (s Suspicion, alone bool) {
 			last = p
 		}
 	}
-	if s.Crashes = last.number; len(s.Keys) == 1 { // a replica that only seemed dead has cleared the earlier ones
+	s.Crashes = last.number
+	if len(s.Keys) == 1 { // a replica that only seemed dead has cleared the earlier ones
 		s.Crashes = min(s.Crashes, 1)
 	}
 	return s, t.suspects(last.cohort) == 1

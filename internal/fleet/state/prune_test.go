@@ -14,10 +14,12 @@ func TestPruneLimitsCrashHistory(t *testing.T) {
 	for i := range 1000 {
 		table.Crashed(strconv.Itoa(i), now.Add(-time.Duration(i)*time.Second))
 	}
-	if table.Prune("", nil, now, nil); len(table.crashes) != maxCrashed || table.crashes["0"].count != 1 {
+	table.Prune("", nil, now, nil)
+	if len(table.crashes) != maxCrashed || table.crashes["0"].count != 1 {
 		t.Errorf("%d names remain, the newest with %d crashes", len(table.crashes), table.crashes["0"].count)
 	}
-	if table.Prune("", nil, now.Add(2*forgiven), nil); len(table.crashes) != 0 {
+	table.Prune("", nil, now.Add(2*forgiven), nil)
+	if len(table.crashes) != 0 {
 		t.Errorf("%d forgiven names remain", len(table.crashes))
 	}
 }

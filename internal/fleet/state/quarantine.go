@@ -66,7 +66,8 @@ const Operator = "operator/0"
 type ownerByKey map[string]string
 
 func (m ownerByKey) put(rest string, r tenure.Record) {
-	if delete(m, r.Key); r.Held {
+	delete(m, r.Key)
+	if r.Held {
 		m[r.Key], _ = keys.CutOwner(rest)
 	}
 }
@@ -189,7 +190,8 @@ func (t *Table) suspicion(name string, counts func(call string) bool, overdue bo
 		if p.Runs() || !overdue && p != nil && len(p.keys) > 0 && !p.expired || !counts(e.call) && time.Since(e.began) < staleAfter {
 			continue
 		}
-		if s.Keys = append(s.Keys, e.Tenure); !counts(e.call) {
+		s.Keys = append(s.Keys, e.Tenure)
+		if !counts(e.call) {
 			continue
 		}
 		number, needed := e.number, TrialsOf(e.call)
@@ -217,7 +219,8 @@ func (t *Table) deaths(name, call string) (n int) {
 		if !same || t.peers[e.owner].Runs() || slices.Contains(counted, e.owner) {
 			continue
 		}
-		if counted, n = append(counted, e.owner), n+1; e.owner == Operator {
+		counted, n = append(counted, e.owner), n+1
+		if e.owner == Operator {
 			n += e.number - 1
 		}
 	}

@@ -20,7 +20,8 @@ type report struct{ reporter, target string }
 
 func (t *Table) putReport(rest string, r tenure.Record, now time.Time) {
 	_, target := keys.CutOwner(rest)
-	if delete(t.reports, report{r.Owner, target}); r.Held {
+	delete(t.reports, report{r.Owner, target})
+	if r.Held {
 		t.reports[report{r.Owner, target}] = struct{}{}
 	}
 	t.reviewReach(now)

@@ -95,7 +95,8 @@ func (t *Table) follow(old *Table) {
 			n.Since = before.Since
 			if before.unrest != &calm {
 				u := n.disturb()
-				if u.Over = before.Over; !before.Served() {
+				u.Over = before.Over
+				if !before.Served() {
 					u.Lost = before.Lost
 				}
 			}
@@ -213,7 +214,8 @@ func (t *Table) Put(r tenure.Record, now time.Time) *Tenant {
 		since, name, _ := strings.Cut(rest, "/")
 		if second, err := strconv.ParseInt(since, 10, 64); err == nil {
 			u := t.Tenant(name).disturb()
-			if u.lister = nil; r.Held {
+			u.lister = nil
+			if r.Held {
 				u.Lost, u.lister = time.Unix(second, 0), t.Peer(r.Owner)
 			}
 		}
@@ -232,7 +234,8 @@ func (t *Table) Put(r tenure.Record, now time.Time) *Tenant {
 }
 
 func note(marks map[string]uint64, name string, r tenure.Record) {
-	if delete(marks, name); r.Held {
+	delete(marks, name)
+	if r.Held {
 		marks[name] = r.Epoch
 	}
 }
@@ -250,7 +253,8 @@ func (t *Table) putTenant(name string, r tenure.Record, now time.Time) *Tenant {
 		t.given = now
 	}
 	if n.unrest != &calm {
-		if n.Candidate = nil; n.Epoch > 0 { // else it is listed, after its plans
+		n.Candidate = nil
+		if n.Epoch > 0 { // else it is listed, after its plans
 			n.plans = nil // they were made for who had it
 		}
 		if n.Epoch == 0 || handed {

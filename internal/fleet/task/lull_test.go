@@ -14,7 +14,8 @@ func TestWaitersDoNotShortenEachOthersLull(t *testing.T) {
 		var waiters sync.WaitGroup
 		began := time.Now()
 		await := func(want time.Duration) {
-			if lull.Await(t.Context(), 100*ms); time.Since(began) != want {
+			lull.Await(t.Context(), 100*ms)
+			if time.Since(began) != want {
 				t.Errorf("Await returned after %v, want %v", time.Since(began), want)
 			}
 		}

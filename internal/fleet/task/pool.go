@@ -40,7 +40,8 @@ func (p *Pool) work(job func()) {
 		replace := time.AfterFunc(p.Stall, p.replace)
 		job()
 		replaced := !replace.Stop()
-		if p.Group.Done(); replaced {
+		p.Group.Done()
+		if replaced {
 			return
 		}
 	}

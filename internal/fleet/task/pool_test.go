@@ -29,14 +29,17 @@ func TestPoolDoesNotGrowOnContention(t *testing.T) {
 				time.Sleep(time.Hour)
 			})
 		}
-		if time.Sleep(time.Second); started.Load() != 4 {
+		time.Sleep(time.Second)
+		if started.Load() != 4 {
 			t.Errorf("%d jobs wait for the lock, want 4", started.Load())
 		}
 		lock.Unlock()
-		if time.Sleep(time.Second); started.Load() != 100 {
+		time.Sleep(time.Second)
+		if started.Load() != 100 {
 			t.Errorf("%d slow jobs have started, want 100", started.Load())
 		}
-		if p.Group.Wait(); served != 100 {
+		p.Group.Wait()
+		if served != 100 {
 			t.Errorf("%d jobs got the lock, want 100", served)
 		}
 	})

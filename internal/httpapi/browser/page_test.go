@@ -205,7 +205,8 @@ func generateLoad(ctx context.Context, replicas ...*fleet.Fleet[int]) (stop func
 			go func() {
 				for ; ctx.Err() == nil; time.Sleep(pause * time.Millisecond) {
 					f.Do(ctx, tenant, func(context.Context, int) error {
-						if time.Sleep(rand.N(5 * time.Millisecond)); tenant == "fjord" {
+						time.Sleep(rand.N(5 * time.Millisecond))
+						if tenant == "fjord" {
 							return fmt.Errorf("%w: connect to postgres://app:s3cret@db/books: too many clients", tenure.ErrUnavailable)
 						}
 						return nil

@@ -149,7 +149,8 @@ func (t *tenure) snapshot() []string {
 func (t *tenure) serve(w http.ResponseWriter, method, value string) error {
 	var values []string
 	if method == http.MethodGet {
-		if values = t.snapshot(); !*noReadGate && !t.held() {
+		values = t.snapshot()
+		if !*noReadGate && !t.held() {
 			return errFenced
 		}
 	} else if err := t.add(value); err != nil {

@@ -109,11 +109,13 @@ func TestIdleHolderKeepsItsSlot(t *testing.T) {
 				time.Sleep(askTime)
 			}
 		}
-		if crowd(); holder.Err() != nil {
+		crowd()
+		if holder.Err() != nil {
 			t.Fatalf("waiters evicted a holder: %v", holder.Err())
 		}
 		time.Sleep(time.Hour)
-		if crowd(); holder.Err() == nil {
+		crowd()
+		if holder.Err() == nil {
 			t.Error("an idle client keeps its slot after its lease has expired")
 		}
 	})

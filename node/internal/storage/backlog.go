@@ -48,7 +48,8 @@ func (b *backlog) write() {
 		b.mu.Unlock()
 		err := b.log.store(some)
 		b.mu.Lock()
-		if b.failed = err; err == nil {
+		b.failed = err
+		if err == nil {
 			b.entries = b.entries[len(some):]
 		}
 		close(b.changed)

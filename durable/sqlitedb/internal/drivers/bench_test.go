@@ -158,7 +158,8 @@ func BenchmarkUploads(b *testing.B) {
 		uploaded.Store(0)
 		commits := 3000 * b.N
 		for i := range commits {
-			if t.update(20); i%100 == 99 {
+			t.update(20)
+			if i%100 == 99 {
 				t.close()
 				t.wake(s)
 			}

@@ -169,7 +169,8 @@ func openRows(ctx context.Context, store *sqlitedb.Store, driver, key string, le
 	t.pool, _ = sql.Open(driver, d.Path())
 	t.pool.SetMaxOpenConns(1)
 	var integrity string
-	if err = t.pool.QueryRow("PRAGMA integrity_check").Scan(&integrity); integrity != "ok" {
+	err = t.pool.QueryRow("PRAGMA integrity_check").Scan(&integrity)
+	if integrity != "ok" {
 		log.Fatal(os.WriteFile(os.Getenv(envDamage), fmt.Append(nil, key, ": ", integrity, err), 0o600))
 	}
 	if _, err := t.pool.Exec(schema); err != nil {

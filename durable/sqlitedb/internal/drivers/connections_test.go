@@ -244,7 +244,8 @@ func TestSecondPoolDoesNotWaitForTheFirst(t *testing.T) {
 	_, err := requests.Exec("CREATE TABLE reminders(due); INSERT INTO reminders VALUES(5); BEGIN; DELETE FROM reminders")
 	must(t, err)
 	var due int
-	if must(t, alarms.QueryRow("SELECT min(due) FROM reminders").Scan(&due)); due != 5 {
+	must(t, alarms.QueryRow("SELECT min(due) FROM reminders").Scan(&due))
+	if due != 5 {
 		t.Errorf("the next alarm is at %d", due)
 	}
 }

@@ -71,7 +71,8 @@ func (r *reference) verify(t *testing.T, path string, acked int) {
 	for _, statements := range r.pending[:n-r.applied] {
 		must(t, r.exec(statements))
 	}
-	if r.applied, r.pending = n, nil; n == 0 {
+	r.applied, r.pending = n, nil
+	if n == 0 {
 		return
 	}
 	const all = "SELECT (SELECT * FROM pragma_integrity_check) || (SELECT count(*) FROM w) || ifnull(group_concat(id || '|' || k || '|' || v), '') FROM (SELECT * FROM t ORDER BY id)"

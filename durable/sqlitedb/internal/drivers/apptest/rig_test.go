@@ -84,19 +84,22 @@ func (r *rig) database(script string) string {
 }
 
 func (r *rig) ok(err error) {
-	if r.Helper(); err != nil {
+	r.Helper()
+	if err != nil {
 		r.Fatal(err)
 	}
 }
 
 func (r *rig) want(what string, got, want any) {
-	if r.Helper(); fmt.Sprint(got) != fmt.Sprint(want) {
+	r.Helper()
+	if fmt.Sprint(got) != fmt.Sprint(want) {
 		r.Errorf("%s: got %v, want %v", what, got, want)
 	}
 }
 
 func (r *rig) wantError(err error, text string) {
-	if r.Helper(); err == nil || !strings.Contains(err.Error(), text) {
+	r.Helper()
+	if err == nil || !strings.Contains(err.Error(), text) {
 		r.Errorf("got the error %v, want one with %q", err, text)
 	}
 }

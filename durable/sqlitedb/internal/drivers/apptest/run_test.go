@@ -87,7 +87,8 @@ func (s *site) run(id string, declare func(*app.App)) (r *rig, admin string) {
 
 func (r *rig) eventually(what string, done func() bool) {
 	for began := time.Now(); !done(); time.Sleep(20 * time.Millisecond) {
-		if r.Helper(); time.Since(began) > time.Minute {
+		r.Helper()
+		if time.Since(began) > time.Minute {
 			r.Fatalf("waited a minute for %s", what)
 		}
 	}
