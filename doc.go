@@ -5,11 +5,12 @@
 //
 //   - [example.com/tenure/embedded] gives a program leases and locks with one call.
 //   - [example.com/tenure/jepsen-lite] tests your service under faults.
-//   - [example.com/tenure/app] runs a service with a SQLite database per tenant.
+//   - [example.com/tenure/app] runs a service with a SQLite database per tenant. Start
+//     every new service there.
 //
 // These are the layers below them:
 //
-//   - [example.com/tenure/service] runs a production replica in three calls.
+//   - [example.com/tenure/service] runs a replica with TLS, probes and graceful shutdown.
 //   - [example.com/tenure/fleet] places and wakes tenants, forwards requests and runs alarms.
 //   - [example.com/tenure/durable] stores a tenant's log on files, PostgreSQL or S3.
 //   - [example.com/tenure/durable/sqlitedb] gives each tenant a SQLite database.
