@@ -66,8 +66,14 @@ export async function send(
   const reader = body.getReader();
   const cancel = AsyncResource.bind(() => void reader.cancel().catch(() => {})); // it runs the tenant's code
   res.once("close", cancel); // also while it waits for a piece
+  // A rollback can fail the stream while a piece that confirms the write waits at the gate.
+  let failed = false;
+  reader.closed.catch(() => (failed = true));
   await pipeline(async function* () {
-    for (let piece; !(piece = await reader.read()).done; yield piece.value) await gate?.();
+    for (let piece = await reader.read(); !piece.done; piece = await reader.read()) {
+      await gate?.();
+      if (!failed) yield piece.value; // otherwise the next read throws the stream's error
+    }
     await gate?.();
     clearImmediate(flush);
   }, res);

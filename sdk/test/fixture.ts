@@ -83,6 +83,14 @@ const router = new Hono<{ Bindings: User }>()
     };
     return new Response(new ReadableStream({ pull }, { highWaterMark: 0 }));
   })
+  .post("/awaited-late", (c) => {
+    const pull = async (stream: ReadableStreamDefaultController) => {
+      const saved = c.env.rollBack();
+      stream.enqueue(Buffer.from("saved".repeat(50_000))); // large enough to leave before the connection closes
+      await saved;
+    };
+    return new Response(new ReadableStream({ pull }, { highWaterMark: 0 }));
+  })
   .post("/unawaited-call", async (c) => (void c.env.rollBack(), await User.create("b"), c.text("saved")))
   .post("/signal", (c) => {
     c.req.raw.signal.addEventListener("abort", () => console.log("signal aborted"));

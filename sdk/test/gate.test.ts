@@ -189,6 +189,18 @@ for (const output of ["response", "stream", "frame", "call"]) {
   });
 }
 
+it("drops a waiting piece when a rollback fails its stream", async (t) => {
+  const { bench, send, withheld } = await start(t);
+  const stream = await send("POST", "/a/awaited-late");
+  let received = 0;
+  stream.on("data", (data) => (received += data.length));
+  const aborted = once(stream, "error");
+  (await withheld("/sync")).writeHead(204).end();
+  await aborted;
+  assert.equal(received, 0);
+  bench.passed = true;
+});
+
 for (const how of ["handler", "promise", "timer", "nested", "sql", "shared"]) {
   it(`names whose code blocks the process: ${how}`, async (t) => {
     const { bench, app, running, send } = await start(t);
