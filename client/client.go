@@ -207,7 +207,6 @@ func (c *Client) failed(addr string) {
 	defer c.mu.Unlock()
 	if addr == c.hint && c.missed == 0 {
 		c.missed = c.cfg.Clock.Now() + 1
-		return
 	}
 	c.moveOn(&c.turn, addr)
 }
