@@ -62,7 +62,7 @@ func TestDefaults(t *testing.T) {
 	must(t, err)
 	want := Options{
 		ID: "r1", HTTP: "127.0.0.1:8001", Admin: "127.0.0.1:0", Peers: []node.Peer{{ID: "r1", Addr: "127.0.0.1:7501"}}, NodeListen: "127.0.0.1:7501",
-		Bootstrap: "auto", Data: "notes-data", Store: filepath.Join("notes-data", "store"), ShutdownTimeout: 30 * time.Second,
+		Bootstrap: "auto", Data: "notes-data", Store: filepath.Join("notes-data", "store"), ShutdownTimeout: 30 * time.Second, defaultTimeout: true,
 	}
 	fromFlags.variables = nil
 	if !reflect.DeepEqual(fromFlags, want) || !reflect.DeepEqual(zero, want) {

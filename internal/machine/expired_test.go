@@ -21,7 +21,7 @@ func TestExpiredCountsOnlyUnrenewedTenures(t *testing.T) {
 		if n := r.Expired(); n != 0 {
 			t.Errorf("%d tenures expired early", n)
 		}
-		time.Sleep(1)
+		time.Sleep(time.Nanosecond)
 		if n := r.Expired(); n != 1 {
 			t.Errorf("%d tenures expired, want 1", n)
 		}
