@@ -31,7 +31,7 @@ func (r *Results) WriteChart(path, machine string) error {
 	var b strings.Builder
 	b.WriteString("<!DOCTYPE html>\n<html lang=\"en\"><head><meta charset=\"utf-8\"><title>Tenure against its peers</title>\n")
 	b.WriteString("<style>body{font:14px sans-serif;margin:24px;max-width:1000px}text{font:13px sans-serif}p{line-height:1.5}</style></head><body>\n")
-	fmt.Fprintf(&b, "<h1>Tenure against its peers</h1>\n<p>%s</p>\n<p>%s</p>\n", html.EscapeString(HowToRead), html.EscapeString(machine))
+	fmt.Fprintf(&b, "<h1>Tenure against its peers</h1>\n<p>%s</p>\n<p>%s</p>\n", html.EscapeString(HowToRead+busyNote), html.EscapeString(machine))
 	height := groupGap
 	for _, g := range all {
 		g.drawCurve(&b)

@@ -8,12 +8,15 @@ import (
 	"text/tabwriter"
 )
 
+// busyNote adds to HowToRead, whose value is released.
+const busyNote = "The exception is the workload busy, where more goroutines are better.\n"
+
 // HowToRead says what the figures mean.
 const HowToRead = `How to read it: a line is what was measured of one system, the median of its
 rounds with the least and the greatest of them. The systems take turns in each
 round, so a ratio (the median against etcd's) is worth more than a figure by
 itself, which moves with whatever else runs on the machine. Where the unit is
-1/s, leases or goroutines more is better, everywhere else less is. etcd is its
+1/s or leases more is better, everywhere else less is. etcd is its
 concurrency.Mutex on one shared session; etcd-own-lease gives each acquire a
 lease of its own, which is what an acquire of tenure is. redis is a single server
 that syncs each command: a reference for speed, it is not replicated.
@@ -35,7 +38,7 @@ func (r *Results) WriteTable(w io.Writer) error {
 	if err := t.Flush(); err != nil {
 		return err
 	}
-	_, err := fmt.Fprintf(w, "\n%sA vs-SYSTEM row is a throughput ratio: above 1, SYSTEM is slower.\n", HowToRead)
+	_, err := fmt.Fprintf(w, "\n%s%sA vs-SYSTEM row is a throughput ratio: above 1, SYSTEM is slower.\n", HowToRead, busyNote)
 	return err
 }
 
