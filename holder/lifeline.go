@@ -185,7 +185,7 @@ func (f *lifeline) progress() {
 	f.dialAfter.Store(int64(f.holder.clock.Now() + patientTicks*f.interval()))
 }
 
-// runLine renews over a new line, until that fails or a newer one is open.
+// runLine renews over a new line, until that fails, a newer one is open, or the congestion is over.
 func (f *lifeline) runLine() {
 	f.progress()
 	line, err := f.dialer.Dial(time.Now().Add(f.holder.cadence.period), f.wait)
@@ -194,7 +194,7 @@ func (f *lifeline) runLine() {
 	}
 	defer line.Close()
 	f.current.Store(&line)
-	for f.needed() && f.current.Load() == &line {
+	for f.needed() && f.active() && f.current.Load() == &line {
 		f.progress()
 		// The deadline precedes the choice of leases. A goroutine that is preempted in between
 		// must not renew a lease that was given up long before.
