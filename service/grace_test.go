@@ -1,7 +1,12 @@
 package service
 
 import (
+	"bufio"
 	"flag"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
 	"strings"
 	"testing"
 	"time"
@@ -41,4 +46,47 @@ func TestShutdownTimeoutAllowsForTheGrace(t *testing.T) {
 			t.Errorf("%q: timeout %v, drain %v, warned %t", c.args, r.options.ShutdownTimeout, r.options.drainTimeout(), warned)
 		}
 	}
+}
+
+// echo upgrades the connection, and returns all that the client sends.
+func echo(w http.ResponseWriter, _ *http.Request, _ *tally) error {
+	conn, input, err := http.NewResponseController(w).Hijack()
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	fmt.Fprint(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: echo\r\n\r\n")
+	_, err = io.Copy(conn, input)
+	return err
+}
+
+func TestShutdownWaitsForAForwardedSocket(t *testing.T) {
+	s := newSite(t, 1)
+	all := s.ready([]string{"r1", "r2"}, func(p *process) { p.options.Grace = time.Hour })
+	owner, entry := all[0], all[1]
+	conn, err := net.Dial("tcp", entry.options.HTTP)
+	must(t, err)
+	defer conn.Close()
+	fmt.Fprintf(conn, "GET /%s/echo HTTP/1.1\r\nHost: tally\r\nConnection: Upgrade\r\nUpgrade: echo\r\n\r\n", owner.own())
+	input := bufio.NewReader(conn)
+	response, err := http.ReadResponse(input, nil)
+	must(t, err)
+	if response.StatusCode != http.StatusSwitchingProtocols {
+		t.Fatalf("the upgrade got %s", response.Status)
+	}
+
+	entry.signal()
+	s.await("the listener to close", func() bool {
+		status, _ := fetch("GET", entry.options.HTTP, "/")
+		return status == 0
+	})
+	for range 20 {
+		time.Sleep(100 * time.Millisecond)
+		fmt.Fprintln(conn, "ping")
+		if line, err := input.ReadString('\n'); line != "ping\n" {
+			t.Fatalf("during the grace period, the socket returned %q, %v", line, err)
+		}
+	}
+	must(t, conn.Close())
+	must(t, entry.wait())
 }

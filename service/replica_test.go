@@ -150,6 +150,7 @@ func (p *process) run(ctx context.Context) (err error) {
 		fmt.Fprint(w, t.count.Load())
 		return err
 	}))
+	mux.Handle("GET /{tenant}/echo", p.fleet.Handle(fleet.PathValue("tenant"), echo))
 	close(p.serving)
 	return p.replica.Serve(ctx, mux)
 }
