@@ -67,6 +67,29 @@ func TestHungTransactionOfARequestIsRolledBack(t *testing.T) {
 	})
 }
 
+func TestAbandonedFunctionCannotStartAnotherTransaction(t *testing.T) {
+	test(t, func(r *rig) {
+		second := make(chan error, 1)
+		job := app.NewJob(r.App, "j", time.Second, func(_ context.Context, t *app.Tenant, _ int) error {
+			release := make(chan struct{})
+			err := t.Write(context.Background(), func(*sql.Tx) error {
+				<-release
+				second <- t.Write(context.Background(), exec(insert))
+				return nil
+			})
+			r.wantError(err, "rolled back")
+			close(release)
+			time.Sleep(time.Second) // the job is still running at the second Write
+			return nil
+		})
+		r.start()
+		r.ok(r.write(func(tx *sql.Tx) error { return job.Schedule(tx, "", time.Now(), 0) }))
+		r.wantError(<-second, "inside a transaction")
+		time.Sleep(2 * time.Second)
+		r.want("stored rows", r.stored(countRows), 0)
+	})
+}
+
 func TestSlowTransactionIsNotRolledBackEarly(t *testing.T) {
 	test(t, func(r *rig) {
 		r.start()

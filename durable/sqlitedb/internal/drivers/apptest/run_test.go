@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -33,12 +34,14 @@ type site struct {
 	t      *testing.T
 	dir    string
 	peer   string
+	routes func(*app.App) http.Handler
 	around atomic.Pointer[func(method string, call func() error) error] // sees the tenants' backend calls
 }
 
 func newSite(t *testing.T) *site {
 	t.Parallel()
-	return &site{t: t, dir: t.TempDir(), peer: freeport.For(t)}
+	noRoutes := func(*app.App) http.Handler { return http.NotFoundHandler() }
+	return &site{t: t, dir: t.TempDir(), peer: freeport.For(t), routes: noRoutes}
 }
 
 // backend passes the calls for tenant a through s.around.
@@ -79,7 +82,7 @@ func (s *site) run(id string, declare func(*app.App)) (r *rig, admin string) {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
-	running.Go(func() { r.want("the result of Run", r.App.Run(ctx, options, http.NotFoundHandler()), nil) })
+	running.Go(func() { r.want("the result of Run", r.App.Run(ctx, options, s.routes(r.App)), nil) })
 	s.t.Cleanup(func() { cancel(); running.Wait() })
 	r.eventually("the start", func() bool { return r.Delete(ctx, "absent") == nil })
 	return r, options.Admin
@@ -127,6 +130,28 @@ func TestRetention(t *testing.T) {
 			r.want("retention", id.Retention, c.want)
 		})
 	}
+}
+
+func TestMiddlewareSeesWhichRequestWasForwarded(t *testing.T) {
+	s := newSite(t)
+	var seen journal
+	s.routes = func(a *app.App) http.Handler {
+		next := a.Handle(func(*http.Request) string { return "a" }, func(http.ResponseWriter, *http.Request, *app.Tenant) error { return nil })
+		return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+			seen.add("%t", a.Forwarded(req))
+			next.ServeHTTP(w, req)
+		})
+	}
+	owner, _ := s.run("r1", func(*app.App) {})
+	owner.ok(owner.Create(t.Context(), "a"))
+	owner.ok(owner.write(exec(insert)))
+	entry, _ := s.run("r2", func(*app.App) {})
+	for _, r := range []*rig{owner, entry} {
+		w := httptest.NewRecorder()
+		s.routes(r.App).ServeHTTP(w, httptest.NewRequest("GET", "/", nil))
+		r.want("status", w.Code, http.StatusOK)
+	}
+	entry.want("forwarded, at the owner and then on both replicas", &seen, "false false true")
 }
 
 func TestBackendCallsPerRequest(t *testing.T) {
