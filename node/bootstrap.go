@@ -74,6 +74,9 @@ func (m *membership) tryToEnter(complete *time.Time) error {
 		if who.ClusterID == "" {
 			continue
 		}
+		if err := m.checkListedID(who); err != nil {
+			return err
+		}
 		if refused = m.askAdmission(who.Addr); refused == nil {
 			return nil
 		}
@@ -111,6 +114,19 @@ func (m *membership) tryToEnter(complete *time.Time) error {
 		return fmt.Errorf("the cluster is not bootstrapped: %w", err)
 	}
 	return nil
+}
+
+// checkListedID keeps a node with a mistyped ID from becoming an additional voter, which
+// would leave the cluster without a majority when the node is stopped again. A node may
+// take the address of a listed one once the cluster no longer looks for a member there.
+func (m *membership) checkListedID(member *wire.Identity) error {
+	i := slices.IndexFunc(m.cfg.Peers, func(p Peer) bool { return p.Addr == m.node.Addr() })
+	if i < 0 || m.place() >= 0 || len(m.node.identity().Doors) > 0 || !slices.Contains(member.Places, m.node.Addr()) {
+		return nil
+	}
+	p := m.cfg.Peers[i]
+	return fmt.Errorf("this node's id is %q, but the peer list has %q at %s, where the cluster has a member: correct the id (ids are case-sensitive), or remove that member first",
+		m.cfg.ID, p.ID, p.Addr)
 }
 
 // errUnlisted explains why a node that is not among its peers has no cluster. An

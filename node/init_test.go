@@ -128,3 +128,29 @@ func TestJoinThroughSeveralAddresses(t *testing.T) {
 		s.ready("n4")
 	})
 }
+
+func TestNodeAtAListedMembersAddress(t *testing.T) {
+	startAs := func(s *site, id string) {
+		s.kill("n3")
+		delete(s.dirs, "n3")
+		s.change = func(_ string, cfg *node.Config) { cfg.ID = id }
+		s.start("n3")
+	}
+	onSite(t, "a mistyped id costs no majority", func(s *site) {
+		s.bootstrap("n1", "n2", "n3")
+		startAs(s, "n33")
+		s.waitsFor("n3", `id is "n33", but the peer list has "n3" at n3:1`)
+		s.kill("n3")
+		s.grants("n1")
+		startAs(s, "n3")
+		s.ready("n3")
+	})
+	onSite(t, "a replacement joins after the removal", func(s *site) {
+		s.bootstrap("n1", "n2", "n3")
+		startAs(s, "n4")
+		s.waitsFor("n3", "remove that member first")
+		s.must(s.nodes["n1"].Remove(within(s.T, time.Minute), "n3"))
+		s.ready("n3")
+		s.grants("n3")
+	})
+}
