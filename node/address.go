@@ -86,7 +86,7 @@ func (m *membership) silenceOf(server raft.ServerID) time.Duration {
 
 // nowhere follows the id of a member in the address of one that has moved, until
 // it tells where it is.
-const nowhere = ".moved.invalid:1"
+const nowhere = wire.Nowhere
 
 // find says where a server of Raft's configuration may be: where that has it, and
 // else where it was last heard of. The order matters to a node whose data folder

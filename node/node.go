@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -261,7 +262,9 @@ func (n *Node) releaseAtOthers(dead []string) (released int, err error) {
 func (n *Node) known() []string {
 	var addrs []string
 	for _, s := range n.latest().Servers {
-		addrs = append(addrs, string(s.Address))
+		if !strings.HasSuffix(string(s.Address), nowhere) {
+			addrs = append(addrs, string(s.Address))
+		}
 	}
 	if len(addrs) > 0 {
 		return addrs

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"strings"
 	"syscall"
 	"time"
 
@@ -53,7 +54,15 @@ func (tcp) Listen(addr string) (net.Listener, error) {
 	return tcpListener{l}, nil
 }
 
+// Nowhere follows the ID in the address of a member whose address another node has taken.
+// The member replaces it when it runs again.
+const Nowhere = ".moved.invalid:1"
+
+// Dial does not ask a name server for an address that ends in Nowhere.
 func (tcp) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	if id, displaced := strings.CutSuffix(addr, Nowhere); displaced {
+		return nil, fmt.Errorf("dial %s: another node has taken the address of %s: start %[2]s at a free address, or remove it", addr, id)
+	}
 	dialer := net.Dialer{KeepAliveConfig: keepAlive}
 	c, err := dialer.DialContext(ctx, "tcp", addr)
 	if err != nil {
