@@ -154,7 +154,7 @@ type FencedError struct {
 func (e *FencedError) Error() string {
 	advice := "acquire the key again"
 	if e.Reason == LeaseExpiredLocally {
-		advice = "do not acknowledge; retry when a renewal has resumed the lease"
+		advice = "do not acknowledge; a renewal can resume a lease, but a lock must be taken again"
 	}
 	msg := fmt.Sprintf("%s: fenced (%s) at epoch %d of %s: %s", shortKey(e.Key), e.Reason, e.Epoch, Quote(e.Owner), advice)
 	if e.Err != nil {

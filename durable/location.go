@@ -137,7 +137,7 @@ func (l *Location) warn(mistake string) {
 }
 
 func (s Schemes) invalid(name, mistake string) error {
-	bound := "a directory without a leading ~; this program is built without support for URLs"
+	bound := "a directory without a leading ~; this program is built without support for URLs: set Schemes in your program, or use a release build of tenure"
 	if len(s) > 0 {
 		bound = "a directory without a leading ~, or a URL that starts with " + strings.Join(slices.Sorted(maps.Keys(s)), ":// or ") + "://"
 		if mistake != "" {

@@ -13,6 +13,7 @@ import (
 
 	"example.com/tenure"
 	"example.com/tenure/internal/expiry"
+	"example.com/tenure/internal/outcome"
 	"example.com/tenure/internal/route"
 	"example.com/tenure/internal/wire"
 	"example.com/tenure/node/internal/port"
@@ -34,7 +35,7 @@ func read[Answer any](ctx context.Context, n *Node, key string, try func() (Answ
 			return answer, nil
 		}
 		if ended := n.router.BackOff(ctx, attempt); ended != nil {
-			return none, &tenure.UnavailableError{Key: key, Reason: "no leader confirmed the read: " + err.Error(), Err: ended}
+			return none, &tenure.UnavailableError{Key: key, Reason: "no leader confirmed the read: " + outcome.Reason(err), Err: ended}
 		}
 	}
 }

@@ -258,7 +258,7 @@ func Check(self, peer Hello) *Refused {
 	case peer.ExpectID != "" && peer.ExpectID != self.NodeID:
 		return refuse(CodeOtherNode, "this is node %s, not %s: correct the address of %s", self.NodeID, peer.ExpectID, peer.ExpectID)
 	case peer.ExpectIncarnation != "" && peer.ExpectIncarnation != self.Incarnation:
-		return refuse(CodeOtherIncarnation, "node %s has the data directory %s, not %s: remove it from the cluster and add it again",
+		return refuse(CodeOtherIncarnation, "node %s has the data directory %s, not %s: if its data was lost, it rejoins automatically; otherwise start it with its own directory",
 			self.NodeID, self.Incarnation, peer.ExpectIncarnation)
 	}
 	return checkEnds(self, peer)
@@ -278,7 +278,7 @@ func CheckAnswer(self, peer Hello) *Refused {
 	case self.ExpectID != "" && self.ExpectID != peer.NodeID:
 		return refuse(CodeOtherNode, "node %s was expected at its address: correct the address", self.ExpectID)
 	case self.ExpectIncarnation != "" && self.ExpectIncarnation != peer.Incarnation:
-		return refuse(CodeOtherIncarnation, "it has the data directory %s, not %s: remove it from the cluster and add it again",
+		return refuse(CodeOtherIncarnation, "it has the data directory %s, not %s: if its data was lost, it rejoins automatically; otherwise start it with its own directory",
 			peer.Incarnation, self.ExpectIncarnation)
 	}
 	peer.Purpose = self.Purpose
