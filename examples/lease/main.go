@@ -35,6 +35,9 @@ func config() (embedded.Config, error) {
 			cfg.Listen = addr
 		}
 	}
+	if cfg.Listen == "" {
+		return embedded.Config{}, fmt.Errorf("unknown -id %q: use r1, r2 or r3", *id)
+	}
 	return embedded.Config{Node: cfg}, nil
 }
 
@@ -46,11 +49,17 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	defer r.Close() // releases the locks, and then stops the node
 	for ctx.Err() == nil && r.Err() == nil {
 		if err := takeTurn(ctx, r.Locks()); err != nil && ctx.Err() == nil {
 			log.Print(err)
 		}
+	}
+	failure := r.Err()
+	if err := r.Close(); err != nil { // releases the locks, and then stops the node
+		log.Print(err)
+	}
+	if failure != nil {
+		log.Fatal(failure)
 	}
 }
 
