@@ -421,7 +421,11 @@ func (r *run) carry(ctx context.Context, a *fleet.Arena) (begun bool, err error)
 	terms := p.Terms()
 	terms.Replay = r.replay
 	w.Tell = func(now history.Progress) {
-		r.log("%v  %d operations, %d ownership changes, %d faults", now.Elapsed.Round(100*time.Millisecond), now.Operations, now.Changes, now.Faults)
+		changes := "" // only epochs show them
+		if now.Changes > 0 {
+			changes = fmt.Sprintf(" %d ownership changes,", now.Changes)
+		}
+		r.log("%v  %d operations,%s %d faults", now.Elapsed.Round(100*time.Millisecond), now.Operations, changes, now.Faults)
 	}
 	return true, errors.Join(a.Carry(ctx, p, w, *terms), w.Close())
 }

@@ -12,6 +12,7 @@ import (
 	"net/http"
 	"os"
 	"os/signal"
+	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -146,8 +147,11 @@ func parseService(args []string) (*service, error) {
 	flags.StringVar(&s.values, "values", "", "")
 	flags.Func("relay", "", func(text string) error {
 		name, addr, _ := strings.Cut(text, "=")
-		if _, _, err := net.SplitHostPort(addr); err != nil || c.Relays[name] != "" {
-			return errors.New("must be NAME=HOST:PORT with a new NAME")
+		if _, _, err := net.SplitHostPort(addr); err != nil || strings.Contains(addr, "/") {
+			return errors.New("must be NAME=HOST:PORT without a scheme, such as redis=127.0.0.1:6379")
+		}
+		if c.Relays[name] != "" {
+			return fmt.Errorf("another relay is already named %s", name)
 		}
 		c.Relays[name] = addr
 		return nil
@@ -173,6 +177,9 @@ func parseService(args []string) (*service, error) {
 
 	args, s.command = cutCommand(args)
 	if _, err := parse(flags, args, 0); err != nil {
+		if len(s.command) == 0 {
+			err = fmt.Errorf("%w; the command that starts a replica must follow --", err)
+		}
 		return nil, err
 	}
 	given := make(map[string]bool)
@@ -212,10 +219,16 @@ func parseService(args []string) (*service, error) {
 	return s, checkSoak(s.runs, s.jobs)
 }
 
+// assignment matches what a shell would take for the setting of an environment variable.
+var assignment = regexp.MustCompile(`^\w+=`)
+
 // setTemplates checks the templates, and derives the ports and the cluster from them.
 func (s *service) setTemplates(write, read, setup string) (err error) {
 	if len(s.command) == 0 {
 		return errors.New("the start command is missing: put it after --")
+	}
+	if assignment.MatchString(s.command[0]) {
+		return fmt.Errorf("%q is not a program: no shell runs the start command, so put env before it", s.command[0])
 	}
 	body, setupBody := s.write.body, s.setup.body
 	if s.write, err = parseEndpoint(write, http.MethodPost); err != nil {

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"example.com/tenure/internal/freeport"
 	jepsenlite "example.com/tenure/jepsen-lite"
 	"example.com/tenure/jepsen-lite/plan"
 )
@@ -28,6 +29,10 @@ func TestServiceUsage(t *testing.T) {
 		write + "-- app {relay:db}":               "unknown placeholder {relay:db}",
 		write + "--relay db -- app":               "must be NAME=HOST:PORT",
 		write + "--relay r1=localhost:1 -- app":   "invalid relays",
+		write + "--relay db=redis://x -- app":     "without a scheme",
+		write + "--relay a=x:1 --relay a=x:2":     "already named a",
+		write + "app --port {port}":               "must follow --",
+		write + "-- PORT={port} app":              "put env before it",
 		write + "--header x -- app":               "must be 'Name: value'",
 		write + "--signal all -- app":             "must be both, parent or child",
 		write + "--model queue -- app":            "must be set, register, counter or later",
@@ -69,6 +74,16 @@ func TestReplicaThatExitsEndsTheRun(t *testing.T) {
 	var stderr strings.Builder
 	code := dispatch([]string{"run", "--out", t.TempDir(), "--write", "http://{addr}/{key}", "--", "sh", "-c", "exit ${status:-3}"}, environment{io.Discard, &stderr, nil})
 	if code != exitCrashed || !strings.Contains(stderr.String(), "exited unexpectedly (exit status 3): see ") {
+		t.Errorf("exit code %d, %q", code, &stderr)
+	}
+}
+
+func TestRelayWithoutItsServerIsNamed(t *testing.T) {
+	var stderr strings.Builder
+	server := freeport.For(t)
+	args := []string{"run", "--out", t.TempDir(), "--start-timeout", "1s", "--relay", "db=" + server, "--write", "http://{addr}/{key}", "--", "sleep", "60"}
+	code := dispatch(args, environment{io.Discard, &stderr, nil})
+	if code != exitCrashed || !strings.Contains(stderr.String(), "the relay db cannot connect to its server: dial tcp "+server) {
 		t.Errorf("exit code %d, %q", code, &stderr)
 	}
 }

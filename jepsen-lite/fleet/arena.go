@@ -110,7 +110,7 @@ func (a *Arena) open(ctx context.Context) error {
 		}
 	}
 	if err := a.checkContract(ctx); err != nil {
-		return err
+		return errors.Join(err, a.checkServers())
 	}
 	return a.explore(ctx)
 }

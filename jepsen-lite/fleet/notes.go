@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"net"
 	"slices"
 	"strings"
 	"time"
@@ -24,8 +25,32 @@ func (a *Arena) waiting(what string, limit time.Duration) (done func()) {
 				last = fmt.Sprintf("; last error, for %s through %s: %.200s", e.Key, e.Node, e.Msg)
 			}
 			a.cfg.Logf("waiting for %s (%v, limit %v)%s", what, time.Since(start).Round(time.Second), limit, last)
+			if err := a.checkServers(); err != nil {
+				a.cfg.Logf("%v", err)
+			}
 		}
 	})
+}
+
+// checkServers reports a server that its relay cannot connect to. A replica sees only that the
+// relay resets its connection, which suggests a fault of the service.
+func (a *Arena) checkServers() error {
+	for _, name := range slices.Sorted(maps.Keys(a.cfg.Relays)) {
+		if a.reached(name) {
+			continue
+		}
+		conn, err := net.DialTimeout("tcp", a.cfg.Relays[name], time.Second)
+		if err != nil {
+			return fmt.Errorf("the relay %s cannot connect to its server: %w; start the server, or correct --relay or Config.Relays", name, err)
+		}
+		_ = conn.Close()
+	}
+	return nil
+}
+
+// reached reports whether any replica has connected to a server through its relay.
+func (a *Arena) reached(server string) bool {
+	return slices.ContainsFunc(a.replicas, func(r Replica) bool { return a.relays.Dialed(r.Name, server) })
 }
 
 func (a *Arena) untested(format string, args ...any) {
@@ -57,7 +82,7 @@ func (a *Arena) noteUntested(p *plan.Plan) {
 		if why == "" && !slices.Contains(a.kinds, kind) {
 			why = "not selected by --faults or Config.Faults"
 		} else if why == "" && !slices.Contains(p.Needs(), kind) {
-			why = "not among this seed's random faults. Other seeds select others: use --runs"
+			why = "this seed does not inject them at random moments. Other seeds select other kinds: use --runs"
 		}
 		missing[why] = append(missing[why], kind)
 	}
@@ -82,7 +107,7 @@ func (a *Arena) noteUntested(p *plan.Plan) {
 		a.untested("broken connections to a store, which reveal unsafe retries. If the store is a server, put it behind --relay or Config.Relays")
 	}
 	for _, name := range relays {
-		if !slices.ContainsFunc(a.replicas, func(r Replica) bool { return a.relays.Dialed(r.Name, name) }) {
+		if !a.reached(name) {
 			a.untested("network faults on the way to %s: no replica has dialed its relay. Use {relay:%[1]s} or Replica.Relays", name)
 		}
 	}

@@ -147,7 +147,7 @@ func (r *Report) violationSummary() []string {
 		header = fmt.Sprintf("VIOLATION in seed %d", r.history.Terms.Seed)
 	}
 	if total > 1 {
-		header += fmt.Sprintf(", and %d more", total-1)
+		header += fmt.Sprintf(", and %d more in this run", total-1)
 	}
 	lines := []string{header}
 	var seen, keys []string

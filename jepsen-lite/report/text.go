@@ -46,7 +46,7 @@ func (r *Report) Text(w io.Writer) error {
 	}
 	for _, c := range r.coverage() {
 		if c.Wanted == 0 && r.isFleet() {
-			line("%-20s %d (none required)", c.Name, c.Seen)
+			line("%-20s %d (no minimum)", c.Name, c.Seen)
 		} else {
 			line("%-20s %d of at least %d", c.Name, c.Seen, c.Wanted)
 		}
