@@ -30,9 +30,9 @@ type scheduler interface {
 
 // schedule runs in every process, and has one of them enqueue the periodic tasks. A
 // scheduler can't be started twice, so each term makes a new one.
-func schedule(ctx context.Context, locks *lock.Locks, make func() (scheduler, error)) error {
+func schedule(ctx context.Context, locks *lock.Locks, newScheduler func() (scheduler, error)) error {
 	return locks.Campaign(ctx, "asynq/scheduler", func(ctx context.Context) error {
-		s, err := make()
+		s, err := newScheduler()
 		if err != nil {
 			return err
 		}
