@@ -23,7 +23,7 @@ func ExampleNewJob() {
 	bank := app.New("bank", "sqlite", `CREATE TABLE entry (id TEXT PRIMARY KEY, cents INTEGER)`)
 	credit := app.Method(bank, "credit", func(ctx context.Context, t *app.Tenant, p payment) (struct{}, error) {
 		return struct{}{}, t.Write(ctx, func(tx *sql.Tx) error {
-			_, err := tx.Exec(`INSERT OR IGNORE INTO entry VALUES ('in ' || ?, ?)`, p.ID, p.Cents)
+			_, err := tx.Exec(`INSERT OR IGNORE INTO entry (id, cents) VALUES ('in ' || ?, ?)`, p.ID, p.Cents)
 			return err
 		})
 	})
@@ -33,7 +33,7 @@ func ExampleNewJob() {
 	})
 	app.Method(bank, "pay", func(ctx context.Context, t *app.Tenant, p payment) (struct{}, error) {
 		return struct{}{}, t.Write(ctx, func(tx *sql.Tx) error {
-			if _, err := tx.Exec(`INSERT OR IGNORE INTO entry VALUES ('out ' || ?, ?)`, p.ID, -p.Cents); err != nil {
+			if _, err := tx.Exec(`INSERT OR IGNORE INTO entry (id, cents) VALUES ('out ' || ?, ?)`, p.ID, -p.Cents); err != nil {
 				return err
 			}
 			return deliver.Schedule(tx, p.ID, time.Now(), p)

@@ -28,7 +28,7 @@ func main() {
 
 func add(w http.ResponseWriter, r *http.Request, t *app.Tenant) error {
 	return t.Write(r.Context(), func(tx *sql.Tx) error {
-		_, err := tx.Exec(`INSERT OR IGNORE INTO note VALUES (?)`, r.PathValue("text"))
+		_, err := tx.Exec(`INSERT OR IGNORE INTO note (text) VALUES (?)`, r.PathValue("text"))
 		return err
 	})
 }

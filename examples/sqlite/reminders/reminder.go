@@ -21,7 +21,7 @@ func add(w http.ResponseWriter, r *http.Request, t *app.Tenant) error {
 		return nil
 	}
 	return t.Write(r.Context(), func(tx *sql.Tx) error {
-		if _, err := tx.Exec(`REPLACE INTO reminder VALUES (?, FALSE)`, text); err != nil {
+		if _, err := tx.Exec(`REPLACE INTO reminder (text, sent) VALUES (?, FALSE)`, text); err != nil {
 			return err
 		}
 		return remind.Schedule(tx, text, time.Now().Add(delay), text)
