@@ -74,8 +74,8 @@ func (m *membership) tryToEnter(complete *time.Time) error {
 		if who.ClusterID == "" {
 			continue
 		}
-		if err := m.checkListedID(who); err != nil {
-			return err
+		if refused = m.checkListedID(who); refused != nil {
+			continue // this member may not know of a removal yet
 		}
 		if refused = m.askAdmission(who.Addr); refused == nil {
 			return nil
@@ -120,13 +120,19 @@ func (m *membership) tryToEnter(complete *time.Time) error {
 // would leave the cluster without a majority when the node is stopped again. A node may
 // take the address of a listed one once the cluster no longer looks for a member there.
 func (m *membership) checkListedID(member *wire.Identity) error {
-	i := slices.IndexFunc(m.cfg.Peers, func(p Peer) bool { return p.Addr == m.node.Addr() })
-	if i < 0 || m.place() >= 0 || len(m.node.identity().Doors) > 0 || !slices.Contains(member.Places, m.node.Addr()) {
+	if m.place() >= 0 || len(m.node.identity().Doors) > 0 {
 		return nil
 	}
-	p := m.cfg.Peers[i]
-	return fmt.Errorf("this node's id is %q, but the peer list has %q at %s, where the cluster has a member: correct the id (ids are case-sensitive), or remove that member first",
-		m.cfg.ID, p.ID, p.Addr)
+	reachedAs := m.reachedAs.Load()
+	for _, p := range m.cfg.Peers {
+		isHere := p.Addr == m.node.Addr() || reachedAs != nil && p == *reachedAs
+		isVacant := len(member.Places) > 0 && !slices.Contains(member.Places, p.Addr)
+		if isHere && !isVacant {
+			return fmt.Errorf("this node's id is %q, but the peer list has %q at %s, and the cluster has a member there: "+
+				"start this node with that member's id (see 'tenure members') and an empty directory, or remove that member first", m.cfg.ID, p.ID, p.Addr)
+		}
+	}
+	return nil
 }
 
 // errUnlisted explains why a node that is not among its peers has no cluster. An
@@ -243,6 +249,9 @@ func (m *membership) ask(op byte, request any) ([]*wire.Identity, error) {
 				return
 			}
 			m.contacts.heard(wire.Hello{NodeID: who.ID, Incarnation: who.Incarnation, Addr: who.Addr})
+			if who.Process == m.process {
+				m.reachedAs.Store(&p)
+			}
 			answers[i], errs[i] = who, m.objection(p, who)
 		})
 	}

@@ -1,7 +1,9 @@
 package node_test
 
 import (
+	"context"
 	"errors"
+	"net"
 	"slices"
 	"strings"
 	"sync"
@@ -129,6 +131,13 @@ func TestJoinThroughSeveralAddresses(t *testing.T) {
 	})
 }
 
+// withNames is a network on which a host also responds as HOST.internal.
+type withNames struct{ node.Network }
+
+func (n withNames) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	return n.Network.Dial(ctx, strings.Replace(addr, ".internal", "", 1))
+}
+
 func TestNodeAtAListedMembersAddress(t *testing.T) {
 	startAs := func(s *site, id string) {
 		s.kill("n3")
@@ -144,6 +153,22 @@ func TestNodeAtAListedMembersAddress(t *testing.T) {
 		s.grants("n1")
 		startAs(s, "n3")
 		s.ready("n3")
+	})
+	onSite(t, "the list has host names", func(s *site) {
+		id3 := "n3"
+		s.change = func(host string, cfg *node.Config) {
+			cfg.Network = withNames{cfg.Network}
+			cfg.Peers = []node.Peer{{ID: "n1", Addr: "n1.internal:1"}, {ID: "n2", Addr: "n2.internal:1"}, {ID: "n3", Addr: "n3.internal:1"}}
+			if host == "n3" {
+				cfg.ID = id3
+			}
+		}
+		s.bootstrap("n1", "n2", "n3")
+		s.kill("n3")
+		delete(s.dirs, "n3")
+		id3 = "n33"
+		s.start("n3")
+		s.waitsFor("n3", `id is "n33", but the peer list has "n3" at n3.internal:1`)
 	})
 	onSite(t, "a replacement joins after the removal", func(s *site) {
 		s.bootstrap("n1", "n2", "n3")

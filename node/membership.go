@@ -43,6 +43,8 @@ type membership struct {
 	// its directory was emptied, or nil. See identity.Doors.
 	formerPeer atomic.Pointer[wire.Hello]
 	replacing  atomic.Bool // this leader is replacing a member that lost its data
+	// reachedAs is an entry of Config.Peers whose address has led to this process, or nil.
+	reachedAs atomic.Pointer[Peer]
 }
 
 // memberNode is the part of a [Node] that its membership uses.
