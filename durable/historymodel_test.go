@@ -249,6 +249,8 @@ func (a *actor) check(time int64) (scenario.State, bool) {
 	case errors.Is(err, durable.ErrNotFound) && a.tail == 0:
 	case errors.Is(err, durable.ErrNoHistory) && (want == nil || time < cutoff && (a.skewed || want != a.at(cutoff))):
 		a.note("expired")
+	case errors.Is(err, durable.ErrNoHistory) && time < cutoff && a.renamedSince(time):
+		a.note("expired under its earlier bookmark")
 	case errors.Is(err, durable.ErrUndecided) && a.seal > a.tail:
 		a.note("undecided")
 	case errors.Is(err, durable.ErrAmbiguous) && a.skewed:
@@ -257,6 +259,13 @@ func (a *actor) check(time int64) (scenario.State, bool) {
 		a.t.Errorf("at %d (cutoff %d): got %v, %v, want %+v", time, cutoff, got, err, want)
 	}
 	return got, err == nil
+}
+
+// renamedSince reports whether the state at the cutoff got its bookmark after a time. A new
+// owner's checkpoint gives unchanged data a new bookmark, which the model does not follow.
+func (a *actor) renamedSince(time int64) bool {
+	earliest, err := a.store.Earliest(a.t.Context(), "k")
+	return err == nil && time < earliest.Time.UnixNano() && earliest.Time.UnixNano() <= a.lastNow-retained
 }
 
 // Owners, restores, erasures and sweeps act on one key, with pauses, failed calls and skewed
