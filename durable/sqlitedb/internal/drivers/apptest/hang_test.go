@@ -184,12 +184,16 @@ func TestStatementThatHangsCostsItsFile(t *testing.T) {
 	go func() {
 		result <- r.write(func(tx *sql.Tx) error {
 			defer close(finished)
-			_, err := tx.Exec(insert)
-			_, late := tx.Exec(`INSERT INTO item VALUES (?); COMMIT`, value)
+			_, err := tx.Exec(`COMMIT`) // so that the next statement commits when it continues
+			_, late := tx.Exec(`INSERT INTO item VALUES (?)`, value)
 			return cmp.Or(err, late)
 		})
 	}()
-	<-value.entered
+	select {
+	case <-value.entered:
+	case err := <-result:
+		t.Fatalf("the statement did not start: %v", err)
+	}
 	r.request("a", func(context.Context, *app.Tenant) error { return fleet.ErrBroken }) // so that the test need not wait for 30 s
 	r.want("unavailable", errors.Is(<-result, tenure.ErrUnavailable), true)
 	r.eventually("a write on the same replica", func() bool { return r.write(exec(`DELETE FROM item WHERE 0`)) == nil })
