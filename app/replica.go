@@ -47,12 +47,11 @@ func (r *replica) warnOnce(warning error, fields ...any) {
 	}
 }
 
-// Main is the body of a program's main function. It parses the command line with the flags
-// of [service.Flags], passes the options to configure, and calls [App.Run] until SIGINT or
+// Main is the body of a program's main function. It parses the command line with
+// [service.Parse], passes the options to configure, and calls [App.Run] until SIGINT or
 // SIGTERM. After an error, it prints the error and exits with status 1.
 func (a *App) Main(handler http.Handler, configure ...func(*service.Options)) {
-	options := service.Flags(flag.CommandLine)
-	flag.Parse()
+	options := service.Parse()
 	if flag.NArg() > 0 { // the argument is not shown, because it may be a URL with a password
 		fmt.Fprintln(os.Stderr, "unexpected argument, after which flags would be ignored; see --help")
 		os.Exit(2)

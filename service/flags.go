@@ -15,6 +15,26 @@ import (
 // insecureFlag has the same name as in 'tenure serve'.
 const insecureFlag = "insecure-listen-beyond-loopback"
 
+// Parse returns the options that the command line sets. It adds the flags of a replica to
+// those that the program has declared in package flag, and parses them all. Like
+// [flag.Parse], it exits after an error. See [Options.Parse].
+func Parse() *Options {
+	o := new(Options)
+	_ = o.Parse(flag.CommandLine, os.Args[1:]) // the command line exits after an error
+	return o
+}
+
+// Parse declares all flags of a replica, and then parses args. Declare the program's own
+// flags first: they keep their meaning, even if a later release uses the same names.
+//
+// The current values of o are the defaults. An environment variable replaces a default:
+// TENURE_ID for --id, TENURE_TLS_CERT for --tls-cert, and so on. [Start] reports an
+// invalid variable.
+func (o *Options) Parse(flags *flag.FlagSet, args []string) error {
+	o.AddFlags(flags)
+	return flags.Parse(args)
+}
+
 // Flags returns default options and declares their flags; see [Options.AddFlags].
 func Flags(flags *flag.FlagSet) *Options {
 	o := new(Options)
@@ -22,9 +42,9 @@ func Flags(flags *flag.FlagSet) *Options {
 	return o
 }
 
-// AddFlags declares the flags of a replica. The current values of o are their defaults.
-// An environment variable replaces the default: TENURE_ID for --id, TENURE_TLS_CERT
-// for --tls-cert, and so on. [Start] reports an invalid variable.
+// AddFlags declares the flags that a replica had in 0.5.0, as [Options.Parse] does. It never
+// declares another name, because the program may declare that name afterwards. Use Parse
+// to get the later flags too.
 func (o *Options) AddFlags(flags *flag.FlagSet) {
 	own := flag.NewFlagSet("", flag.ContinueOnError)
 	own.StringVar(&o.ID, "id", cmp.Or(o.ID, defaultID), "`name` of this replica and its node")
@@ -58,9 +78,17 @@ func (o *Options) AddFlags(flags *flag.FlagSet) {
 	own.DurationVar(&o.Grace, "grace", o.Grace, "time for a tenant's running requests, streams and jobs to finish before a shutdown or a rebalancing moves it (at least 4s)")
 	own.BoolVar(&o.Verbose, "verbose", o.Verbose, "log at debug level")
 	own.BoolVar(&o.LogJSON, "log-json", o.LogJSON, "log in JSON")
+	o.declare(flags, own)
+	peers.given, cluster.given = false, false // a flag replaces the variable's list
+}
 
+// declare adds those of own to flags that the program has not declared, and reads the
+// variables of all.
+func (o *Options) declare(flags, own *flag.FlagSet) {
 	own.VisitAll(func(f *flag.Flag) {
-		flags.Var(f.Value, f.Name, f.Usage) // first, so that the help shows no variable's value
+		if flags.Lookup(f.Name) == nil {
+			flags.Var(f.Value, f.Name, f.Usage) // first, so that the help shows no variable's value
+		}
 		name := settings.Variable("TENURE_", f.Name)
 		o.variables = append(o.variables, name)
 		if value := strings.TrimSpace(os.Getenv(name)); value != "" {
@@ -69,7 +97,6 @@ func (o *Options) AddFlags(flags *flag.FlagSet) {
 			}
 		}
 	})
-	peers.given, cluster.given = false, false // a flag replaces the variable's list
 }
 
 func ifEmpty(value, text string) string {

@@ -33,7 +33,7 @@ const (
 )
 
 // Options configure a replica. The zero value is a single replica on loopback, with
-// its data in files. Errors name a field by its flag; see [Flags].
+// its data in files. Errors name a field by its flag; see [Parse].
 type Options struct {
 	// ID names the replica and its node. The default is r1.
 	ID string

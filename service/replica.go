@@ -1,8 +1,7 @@
 // Package service runs one replica of a fleet in production: an embedded node or a
 // client, TLS, a durable store, probes, metrics and graceful shutdown.
 //
-//	options := service.Flags(flag.CommandLine)
-//	flag.Parse()
+//	options := service.Parse()
 //	r, err := service.Start(ctx, "notes", options)
 //	f, err := service.Join(ctx, r, fleet.Config[*notebook]{...})
 //	err = r.Serve(ctx, mux)

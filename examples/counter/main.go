@@ -17,8 +17,7 @@ import (
 )
 
 func main() {
-	ctx, options := service.SignalContext(), service.Flags(flag.CommandLine)
-	flag.Parse()
+	ctx, options := service.SignalContext(), service.Parse()
 	if flag.NArg() > 0 {
 		log.Fatal("unexpected arguments after the flags; see --help")
 	}

@@ -16,8 +16,7 @@ import (
 )
 
 func main() {
-	ctx, options := service.SignalContext(), service.Flags(flag.CommandLine)
-	flag.Parse()
+	ctx, options := service.SignalContext(), service.Parse()
 	if flag.NArg() > 0 { // the argument is not shown, because it may be a URL with a password
 		log.Fatal("unexpected argument, after which flags would be ignored; see --help")
 	}

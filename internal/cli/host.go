@@ -57,7 +57,8 @@ func prepareHost(c *call) action {
 	hello := c.duration("hello-timeout", "kill the command if it does not respond for this long", 30*time.Second, checkTimeout)
 	alarmTimeout := c.duration("alarm-timeout", "reopen a tenant whose alarm call takes this long (default no limit)", -1, checkTimeout)
 	replicaFlags := flag.NewFlagSet("", flag.ContinueOnError)
-	config.Service = service.Flags(replicaFlags)
+	config.Service = new(service.Options)
+	_ = config.Service.Parse(replicaFlags, nil) // without arguments it only declares
 	replicaFlags.VisitAll(func(f *flag.Flag) {
 		value, usage := flag.UnquoteUsage(f)
 		if !slices.Contains([]string{"", "0s", "false"}, f.DefValue) {
