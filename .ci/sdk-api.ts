@@ -62,7 +62,7 @@ function checkMember(owner: string, member: ts.ClassElement | ts.TypeElement): s
   if (ts.isConstructorDeclaration(member)) return `${owner} satisfies new ${functionType(member, owner)};`;
   const value = `${has(member, ts.ModifierFlags.Static) ? owner : "instance"}.${member.name?.getText()}`;
   if (ts.isMethodDeclaration(member) || ts.isMethodSignature(member)) {
-    return `${value} satisfies ${functionType(member)};`;
+    return `${value} satisfies (${functionType(member)})${member.questionToken ? " | undefined" : ""};`;
   }
   if (!ts.isPropertyDeclaration(member) && !ts.isPropertySignature(member)) {
     throw new Error(`${owner}: unsupported member: ${member.getText()}`);
@@ -95,6 +95,7 @@ const shared = exportsOf(join(dirname(entry), "index.d.ts")).filter((node) => !n
 
 console.log(`import { ${[...names].join(", ")} } from "${importPath}";`);
 console.log(`import { ${list(shared.map((node) => node.name!))} } from "tenure-sdk";`);
+console.log('import type SQLite from "better-sqlite3";');
 console.log("declare function make<T>(): T;");
 for (const helper of helpers) console.log(helper.getText());
 for (const node of exported) console.log(check(node));

@@ -54,7 +54,7 @@ var releasedStores = map[string]func(t *testing.T, dir string) durable.Backend{
 }
 
 func TestReleasedStoresOpenWhole(t *testing.T) {
-	for _, release := range []string{"dab702b", "718078c", "d604da09"} {
+	for _, release := range released.Since("0.2.0") {
 		openReleasedStores(t, release)
 	}
 }

@@ -15,10 +15,16 @@ import (
 	"example.com/tenure/internal/released"
 )
 
-// The stores of package app and of the SDK have histories, one of them with a restore.
-// .ci/checks/released-apps runs the programs that wrote them.
+// The stores of package app and of the SDK have histories, one of them with a restore. They are
+// compressed since 0.5.0. .ci/checks/released-apps runs the programs that wrote them.
 func TestTenantHistoriesOpenWhole(t *testing.T) {
-	apps := filepath.Join(released.Extract(t, "d604da09"), "apps")
+	for _, release := range released.Since("0.4.0") {
+		t.Run(release, func(t *testing.T) { openHistories(t, release) })
+	}
+}
+
+func openHistories(t *testing.T, release string) {
+	apps := filepath.Join(released.Extract(t, release), "apps")
 	for _, program := range []string{"go", "sdk"} {
 		t.Run(program, func(t *testing.T) {
 			dir := filepath.Join(apps, program)

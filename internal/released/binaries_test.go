@@ -28,11 +28,17 @@ import (
 
 var binaries = flag.String("binaries", "", "directory with each release's programs, as RELEASE/PROGRAM")
 
-const first, second, third, fourth, latest, current = "68f3dd0", "5a35312", "dab702b", "718078c", "d604da09", "current"
+const current = "current"
+
+var (
+	first  = released.Commit("0.1.0a")
+	second = released.Commit("0.1.0b")
+	latest = released.Latest()
+)
 
 // fromEachRelease runs test for the releases that allow a rolling upgrade.
 func fromEachRelease(t *testing.T, test func(t *testing.T, previous string)) {
-	for _, release := range []string{second, third, fourth, latest} {
+	for _, release := range released.Since("0.1.0b") {
 		t.Run(release, func(t *testing.T) { test(t, release) })
 	}
 }

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"example.com/tenure/internal/freeport"
+	"example.com/tenure/internal/released"
 )
 
 const notesTenants = 30
@@ -98,7 +99,7 @@ func (f *notesFleet) written() int {
 
 // Tenants sleep, wake and move between the two releases, so each reads what the other stored.
 func TestBinariesNotes(t *testing.T) {
-	for _, release := range []string{third, fourth, latest} {
+	for _, release := range released.Since("0.2.0") {
 		t.Run(release, func(t *testing.T) { upgradeNotes(t, release) })
 	}
 }

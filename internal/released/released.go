@@ -15,12 +15,16 @@
 //	             restore and pending jobs; its last responses, each tenant's history as the
 //	             release listed it, and the digests of exports at some bookmarks
 //	apps/sdk     the same for a program on the SDK, and the packed SDK
+//	apps/repairs from 0.5.0, another data directory of apps/go, with a kept deletion, a
+//	             finished run of restore and an unfinished run of edit
+//	apps/lease   from 0.5.0, a program on package embedded, and the data of its three replicas
 //	r1, ledgers  the data of a replica of the ledger example
 package released
 
 import (
 	"archive/tar"
 	"compress/gzip"
+	_ "embed"
 	"errors"
 	"io"
 	"os"
@@ -45,13 +49,36 @@ func findArchives() string {
 	return ""
 }
 
-// Releases returns the commits of all releases.
-func Releases() (commits []string) {
-	files, _ := os.ReadDir(archives)
-	for _, file := range files {
-		commits = append(commits, strings.TrimSuffix(file.Name(), ".tar.gz"))
+// list has a line with the version and the commit of each release, oldest first. The CI scripts
+// read it too.
+//
+//go:embed releases.txt
+var list string
+
+// Releases returns the commits of all releases, oldest first.
+func Releases() []string { return Since("0.1.0a") }
+
+// Since returns the commits of the given release and of all later ones, oldest first.
+func Since(version string) (commits []string) {
+	for line := range strings.Lines(list) {
+		fields := strings.Fields(line)
+		if fields[0] == version || len(commits) > 0 {
+			commits = append(commits, fields[1])
+		}
+	}
+	if len(commits) == 0 {
+		panic("releases.txt has no release " + version)
 	}
 	return commits
+}
+
+// Commit returns the commit of a release.
+func Commit(version string) string { return Since(version)[0] }
+
+// Latest returns the commit of the newest release.
+func Latest() string {
+	commits := Releases()
+	return commits[len(commits)-1]
 }
 
 // Extract unpacks a release's data into a temporary directory and returns its path.

@@ -33,7 +33,7 @@ type reminders struct {
 
 // eachReminders runs test on a copy of the data of each release that had SQLite tenants.
 func eachReminders(t *testing.T, test func(*testing.T, reminders)) {
-	for _, release := range []string{"718078c", "d604da09"} {
+	for _, release := range released.Since("0.3.0") {
 		t.Run(release, func(t *testing.T) {
 			r := reminders{dir: filepath.Join(released.Extract(t, release), "reminders"), exports: map[string]string{}}
 			list, err := os.ReadFile(filepath.Join(r.dir, "exports.sha256"))

@@ -285,7 +285,11 @@ func TestReleasedLedgers(t *testing.T) {
 	if testing.Short() {
 		t.Skip("runs replicas in real time")
 	}
-	for release, entries := range map[string][]int{"68f3dd0": {4, 1, 0}, "5a35312": {4, 4, 4}, "dab702b": {4, 1, 0}, "718078c": {4, 1, 0}, "d604da09": {4, 1, 0}} {
+	for _, release := range released.Releases() {
+		entries := []int{4, 1, 0}
+		if release == released.Commit("0.1.0b") { // it could not delete a tenant
+			entries = []int{4, 4, 4}
+		}
 		t.Run(release, func(t *testing.T) {
 			t.Parallel()
 			peers, err := demo.FreePeers(1)
