@@ -22,6 +22,18 @@ func Require(t testing.TB) {
 	}
 }
 
+// Missed ends a test whose scenario did not occur, for example because a fault came too late
+// on a busy machine. It skips the test, or fails it if the environment has CONCLUSIVE_TESTS=1,
+// as in .ci/nightly. A test whose scenario depends on chance must try several times first.
+func Missed(t testing.TB, format string, args ...any) {
+	t.Helper()
+	end := t.Skipf
+	if os.Getenv("CONCLUSIVE_TESTS") == "1" {
+		end = t.Fatalf
+	}
+	end("the test missed its scenario: %s", fmt.Sprintf(format, args...))
+}
+
 // Condition provides the condition [long] to a test script.
 func Condition(name string) (bool, error) {
 	if name != "long" {

@@ -111,7 +111,7 @@ func TestValid(t *testing.T) {
 	case check.Violated:
 		t.Errorf("%q", j.Reasons)
 	case check.Unknown:
-		t.Skipf("the machine was too busy for the run to show anything: %q", j.Reasons)
+		longtest.Missed(t, "the verdict is unknown: %q", j.Reasons)
 	}
 	nothingFor := []string{check.Served.Name, check.Overdue.Name, "alarms"} // its replicas serve no tenants, and more than restarts strikes its nodes
 	for _, f := range j.Findings {
