@@ -3,8 +3,10 @@ package embedded
 import (
 	"context"
 	"errors"
+	"flag"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -23,14 +25,16 @@ type Child struct {
 	cfg     Config
 	err     error
 	command command
+	site    callSite
 }
 
 // A command is how the program was started. The child starts in the same way, even if
 // the program has since changed its environment or its working directory.
 type command struct {
-	args []string
-	env  []string
-	dir  string
+	args    []string
+	env     []string
+	dir     string
+	request request
 }
 
 // Main prepares the program to run its node in a child process, where the kernel gives
@@ -41,12 +45,20 @@ type command struct {
 // same arguments and environment. config may parse flags and read files. It must describe
 // the same node both times, and must not listen, start work or read standard input.
 // [Child.Open] returns its error.
+//
+// Main calls config immediately. Use [MainWith] if the flags are parsed later, as with cobra,
+// and in tests. If a test function calls Main, the node runs in the test's process.
 func Main(config func() (Config, error)) *Child {
-	if os.Getenv(owners.NodeVariable) != "" {
-		os.Exit(serveParent(config))
-	}
+	serveIfChild(func([]byte) (Config, error) { return config() })
+	c := newChild(callSite{inTest: inTest()}, config)
+	c.site.beforeFlags = !flag.Parsed()
+	c.site.beforeCommand = c.site.beforeFlags && beforeCommand()
+	return c
+}
+
+func newChild(site callSite, config func() (Config, error)) *Child {
 	dir, _ := os.Getwd() // if it is unknown, the child inherits the directory
-	c := &Child{command: command{args: slices.Clone(os.Args), env: os.Environ(), dir: dir}}
+	c := &Child{site: site, command: command{args: slices.Clone(os.Args), env: os.Environ(), dir: dir}}
 	c.cfg, c.err = load(config)
 	return c
 }
@@ -62,6 +74,7 @@ func load(config func() (Config, error)) (Config, error) {
 // Open is like the package's [Open], but starts the node in a child process. The gates and
 // the renewals stay in this process, and reach the cluster through a client. If only the
 // child exits, [Replica.Done] is closed, and the other nodes keep renewing the leases.
+// A child that does not run for 15 s while this process does is killed.
 //
 // The child logs through this process's logger. It ignores the signals that ask a program
 // to stop, and exits at [Replica.Close] or when this process exits. If no child can be
@@ -71,6 +84,13 @@ func (c *Child) Open(ctx context.Context) (*Replica, error) {
 		return nil, c.err
 	}
 	log := logqueue.New(c.cfg.Node.Logger)
+	if c.site.inTest {
+		log.Warn("the node runs in this process, because a child would repeat the earlier tests; call embedded.MainWith in TestMain")
+		return Open(ctx, c.cfg)
+	}
+	if c.site.missedFlags() {
+		log.Warn("the node ignores flags that are parsed after embedded.Main; use embedded.MainWith", "dir", c.cfg.Node.Dir, "listen", c.cfg.Node.Listen)
+	}
 	p, err := startProcess(c.command, log, c.cfg.Holder.TTL)
 	if err != nil {
 		log.Warn("cannot start a child process; the node runs in this process", "error", err)
@@ -120,7 +140,7 @@ func (r *remote) inherit(dir string, log hclog.Logger) {
 	if dir == "" {
 		return
 	}
-	folder, err := owners.Open(dir)
+	folder, err := owners.Open(relative(dir))
 	if err != nil {
 		log.Warn("cannot prove that the previous process exited; its leases will expire", "error", err)
 	}
@@ -137,6 +157,16 @@ func (r *remote) inherit(dir string, log hclog.Logger) {
 			log.Warn("cannot remove the previous process's owner records", "error", err)
 		}
 	})
+}
+
+// relative shortens a path inside the working directory, whose parents the user may not be
+// allowed to search.
+func relative(path string) string {
+	dir, _ := os.Getwd() // if it is unknown, Rel fails
+	if short, err := filepath.Rel(dir, path); err == nil && filepath.IsLocal(short) {
+		return short
+	}
+	return path
 }
 
 // Close closes the client, and then stops the child.

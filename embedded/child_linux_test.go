@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -204,6 +205,69 @@ func TestNodeRunsInTheProcessWithoutAChild(t *testing.T) {
 	}
 	p.await("the node runs in this process")
 	p.do("acquire k")
+}
+
+func TestChildExitsWhenItsPipeCloses(t *testing.T) {
+	t.Parallel()
+	p := setups(t, 1, setup{TTL: longTTL})[0].start(t)
+	p.do("hang-up") // as the parent's exit does, but without the parent-death signal
+	if cause := p.await("done: "); !strings.Contains(cause, "exit status 1") {
+		t.Errorf("the child did not exit immediately: %s", cause)
+	}
+}
+
+func TestStoppedChildIsKilled(t *testing.T) {
+	longtest.Require(t)
+	t.Parallel()
+	p := setups(t, 1, setup{TTL: longTTL})[0].start(t)
+	both := func(sig syscall.Signal) {
+		p.signal(p.service, sig)
+		p.signal(p.child, sig)
+	}
+	both(syscall.SIGSTOP) // a paused container keeps its node
+	time.Sleep((missedHeartbeats + 1) * heartbeatTimeout)
+	both(syscall.SIGCONT)
+	p.do("acquire k")
+
+	p.signal(p.child, syscall.SIGSTOP)
+	if cause := p.await("done: "); !strings.Contains(cause, errSilent.Error()) {
+		t.Errorf("Err is %q", cause)
+	}
+	eventually(t, "the child has exited", func() bool { return !alive(p.child) })
+}
+
+func TestSecondChildHasANameAndNoOwnersLock(t *testing.T) {
+	t.Parallel()
+	p := setups(t, 1, setup{TTL: longTTL, LastWill: true, Reopen: true})[0].start(t)
+	hasLock := func(pid int) bool {
+		links, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", pid))
+		return slices.ContainsFunc(links, func(link string) bool {
+			path, _ := os.Readlink(link)
+			return filepath.Base(path) == "owners"
+		})
+	}
+	if !hasLock(p.service) || hasLock(p.child) {
+		t.Errorf("the parent has the lock: %t; the child: %t", hasLock(p.service), hasLock(p.child))
+	}
+	if name, err := os.ReadFile(fmt.Sprintf("/proc/%d/comm", p.child)); string(name) != "tenure-node\n" {
+		t.Errorf("the child's name is %q (%v)", name, err)
+	}
+}
+
+func TestChildInheritsAnUnchangedDirectory(t *testing.T) {
+	c := newChild(callSite{}, setups(t, 1, setup{})[0].config).command
+	if cmd, _ := c.again(); cmd.Dir != "" {
+		t.Errorf("the child changes to %s", cmd.Dir)
+	}
+	t.Chdir(t.TempDir())
+	if cmd, _ := c.again(); cmd.Dir != c.dir {
+		t.Errorf("after Chdir, the child starts in %q, want %s", cmd.Dir, c.dir)
+	}
+}
+
+func TestFlagsAfterMainGetAWarning(t *testing.T) {
+	t.Parallel()
+	setups(t, 1, setup{LateFlag: true})[0].start(t).await("use embedded.MainWith")
 }
 
 func TestChildWithTLS(t *testing.T) {

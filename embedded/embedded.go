@@ -12,7 +12,7 @@
 //		child := embedded.Main(config) // the first line
 //		r, err := child.Open(ctx)
 //
-// docs/guides/embedding.md is the guide.
+// A cobra program or a test calls [MainWith] instead. docs/guides/embedding.md is the guide.
 package embedded
 
 import (

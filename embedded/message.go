@@ -10,8 +10,15 @@ import (
 	"example.com/tenure/node"
 )
 
-// A message goes from the child to its parent, as JSON. It has one field set. Both
-// processes run the same binary, so the format has no version.
+// A request asks the child to open its node. It is empty under [Main]. A second request asks
+// the child to close the node.
+type request struct {
+	Settings []byte   // JSON
+	Fields   []string // the parent's plainFields
+}
+
+// A message goes from the child to its parent, as JSON. It has one field set, or none if it
+// is a heartbeat. Both processes run the same binary, so the format has no version.
 type message struct {
 	Log     *logLine
 	Opened  *location

@@ -24,16 +24,16 @@ const (
 )
 
 // A process is the child that runs the node, as its parent sees it. The parent reads
-// messages from one pipe, and closes another to stop the child.
+// messages from one pipe, and writes requests to another.
 type process struct {
-	cmd    *exec.Cmd
-	log    *logqueue.Logger
-	ttl    time.Duration
-	stop   *os.File
-	opened chan location
-	done   chan struct{} // closed when the node has stopped
-	result stopped       // valid once done is closed
-	exited chan struct{} // closed later, or never if a thread of the child hangs in the kernel
+	cmd      *exec.Cmd
+	log      *logqueue.Logger
+	ttl      time.Duration
+	requests *os.File
+	opened   chan location
+	done     chan struct{} // closed when the node has stopped
+	result   stopped       // valid once done is closed
+	exited   chan struct{} // closed later, or never if a thread of the child hangs in the kernel
 }
 
 func startProcess(c command, log *logqueue.Logger, ttl time.Duration) (*process, error) {
@@ -41,21 +41,21 @@ func startProcess(c command, log *logqueue.Logger, ttl time.Duration) (*process,
 	if err != nil {
 		return nil, err
 	}
-	childStop, stop, err := os.Pipe()
+	childRequests, requests, err := os.Pipe()
 	if err != nil {
 		return nil, err
 	}
-	defer childStop.Close()
+	defer childRequests.Close()
 	messages, childMessages, err := os.Pipe()
 	if err != nil {
-		return nil, errors.Join(err, stop.Close())
+		return nil, errors.Join(err, requests.Close())
 	}
 	defer childMessages.Close()
 	cmd.Env = append(cmd.Env, owners.NodeVariable+"=1")
 	cmd.Stderr = os.Stderr // for a panic
-	cmd.ExtraFiles = []*os.File{childStop, childMessages}
+	cmd.ExtraFiles = []*os.File{childRequests, childMessages}
 
-	p := &process{cmd: cmd, log: log, ttl: ttl, stop: stop, opened: make(chan location, 1), done: make(chan struct{}), exited: make(chan struct{})}
+	p := &process{cmd: cmd, log: log, ttl: ttl, requests: requests, opened: make(chan location, 1), done: make(chan struct{}), exited: make(chan struct{})}
 	started := make(chan error)
 	go func() {
 		// The kernel kills the child when the thread that started it exits.
@@ -68,20 +68,32 @@ func startProcess(c command, log *logqueue.Logger, ttl time.Duration) (*process,
 		}
 	}()
 	if err := <-started; err != nil {
-		return nil, errors.Join(err, stop.Close(), messages.Close())
+		return nil, errors.Join(err, requests.Close(), messages.Close())
 	}
+	go p.send(c.request) // it blocks if the request is larger than the pipe's buffer
 	return p, nil
+}
+
+func (p *process) send(r request) {
+	_ = json.NewEncoder(p.requests).Encode(r) // it fails only if the child has exited
 }
 
 // supervise handles the child's messages until it exits.
 func (p *process) supervise(messages *os.File) {
 	defer close(p.exited)
 	defer messages.Close()
-	decoder := json.NewDecoder(messages)
+	decoder := json.NewDecoder(&inbox{pipe: messages})
 	decoder.UseNumber()
 	for {
 		var m message
-		if decoder.Decode(&m) != nil {
+		err := decoder.Decode(&m)
+		if errors.Is(err, errSilent) {
+			_ = p.cmd.Process.Kill() // it fails only if the child has exited
+			p.fail("was killed", err)
+			_ = p.cmd.Wait()
+			return
+		}
+		if err != nil {
 			break
 		}
 		switch {
@@ -96,9 +108,14 @@ func (p *process) supervise(messages *os.File) {
 			return
 		}
 	}
-	err := cmp.Or(p.cmd.Wait(), errors.New("exit status 0"))
+	err := p.cmd.Wait()
+	p.fail("exited", cmp.Or(err, errors.New("exit status 0")))
+}
+
+// fail reports the end of a child that sent no last message.
+func (p *process) fail(event string, err error) {
 	p.log.Error("the node's process exited unexpectedly", "error", err)
-	p.result.Cause = describe(fmt.Errorf("the node's process %d exited: %w", p.cmd.Process.Pid, err))
+	p.result.Cause = describe(fmt.Errorf("the node's process %d %s: %w", p.cmd.Process.Pid, event, err))
 	close(p.done)
 }
 
@@ -131,7 +148,10 @@ func (p *process) Err() error {
 // Close asks the child to close the node, and waits until it has exited.
 func (p *process) Close() error {
 	defer p.log.Flush(time.Second)
-	_ = p.stop.Close() // nothing was written
+	defer p.requests.Close()
+	if p.Err() == nil {
+		go p.send(request{}) // a child that hangs may not have read the first request
+	}
 	var err error
 	select {
 	case <-p.done:

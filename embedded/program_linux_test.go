@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"flag"
 	"fmt"
 	"io"
 	"os"
@@ -36,6 +37,8 @@ type setup struct {
 	LastWill bool
 	TLS      []string // the certificate, the key and the CA
 	Leave    string   // a working directory that the program removes before Open
+	Reopen   bool     // the program closes its first replica, and opens another
+	LateFlag bool     // the program parses a flag after Main
 }
 
 func TestMain(m *testing.M) {
@@ -47,6 +50,7 @@ func TestMain(m *testing.M) {
 		s.main()
 		return
 	}
+	launcher = MainWith(launchedConfig)
 	longtest.Overlap(4)
 	os.Exit(m.Run())
 }
@@ -76,7 +80,16 @@ func (s setup) main() {
 	if s.Leave != "" {
 		_ = os.Remove(s.Leave) // the test fails if a child starts nevertheless
 	}
+	if s.LateFlag {
+		os.Args = []string{os.Args[0], "-late"}
+		flag.Bool("late", false, "")
+		flag.Parse()
+	}
 	r, err := child.Open(ctx)
+	if err == nil && s.Reopen {
+		_ = r.Close() // the second Open fails if the node still runs
+		r, err = child.Open(ctx)
+	}
 	if err != nil {
 		var invalid *tenure.InvalidError
 		fmt.Println("open failed:", errors.As(err, &invalid), err)
@@ -106,6 +119,9 @@ func obey(ctx context.Context, r *Replica, verb, key string) error {
 	if verb == "acquire" {
 		_, err := r.Holder().AcquireWait(ctx, key)
 		return err
+	}
+	if verb == "hang-up" {
+		return r.node.(*remote).requests.Close()
 	}
 	lease, ok := r.Holder().Lookup(key)
 	switch {

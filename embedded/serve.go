@@ -15,27 +15,48 @@ import (
 
 // The child inherits its two pipes under these descriptors.
 const (
-	stopDescriptor     = 3
+	requestsDescriptor = 3
 	messagesDescriptor = 4
 )
 
+// A configFunc builds the child's configuration from [request.Settings].
+type configFunc func(settings []byte) (Config, error)
+
+// serveIfChild returns only if this process is not a node's process.
+func serveIfChild(config configFunc) {
+	if os.Getenv(owners.NodeVariable) != "" {
+		os.Exit(serveParent(config))
+	}
+}
+
+// readRequests exits the process when the pipe is closed. The parent is then gone, and its
+// successor needs the data directory.
+func readRequests(requests chan<- request) {
+	decoder := json.NewDecoder(os.NewFile(requestsDescriptor, "requests"))
+	for {
+		var r request
+		if err := decoder.Decode(&r); err != nil {
+			os.Exit(1)
+		}
+		requests <- r
+	}
+}
+
 // serveParent is the child's main function. It returns the exit code.
-func serveParent(config func() (Config, error)) int {
+func serveParent(config configFunc) int {
 	becomeChild()
 	_ = os.Unsetenv(owners.NodeVariable) // a program that config starts is no node
 	out := &outbox{encoder: json.NewEncoder(os.NewFile(messagesDescriptor, "messages"))}
-	m, err := openForParent(config, out)
+	go out.sendHeartbeats()
+	requests := make(chan request, 2)
+	go readRequests(requests)
+	m, err := openForParent(config, <-requests, out)
 	if err != nil {
 		out.send(message{Stopped: &stopped{Cause: describe(err)}})
 		return 1
 	}
-	stop := make(chan struct{})
-	go func() {
-		_, _ = io.Copy(io.Discard, os.NewFile(stopDescriptor, "stop")) // until the parent closes it
-		close(stop)
-	}()
 	select {
-	case <-stop:
+	case <-requests:
 	case <-m.Done():
 	}
 	closeErr := m.Close()
@@ -43,9 +64,12 @@ func serveParent(config func() (Config, error)) int {
 	return 0
 }
 
-func openForParent(config func() (Config, error), out *outbox) (*member, error) {
-	cfg, err := load(config)
+func openForParent(config configFunc, r request, out *outbox) (*member, error) {
+	cfg, err := load(func() (Config, error) { return config(r.Settings) })
 	if err != nil {
+		return nil, err
+	}
+	if err := r.check(cfg); err != nil {
 		return nil, err
 	}
 	var at location

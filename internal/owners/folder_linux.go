@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -117,6 +118,20 @@ func tryOpen(dir string) (*Folder, error) {
 	}
 	process.folders = append(process.folders, f) // for as long as the process lives
 	return f, nil
+}
+
+// CloseInherited closes this process's inherited copies of its parent's locks. Only a process
+// that never writes on its parent's behalf may call it. If it fails, the locks last longer.
+func CloseInherited() {
+	entries, _ := os.ReadDir("/proc/self/fd")
+	for _, entry := range entries {
+		fd, _ := strconv.Atoi(entry.Name())
+		path, _ := os.Readlink("/proc/self/fd/" + entry.Name())
+		flags, _ := unix.FcntlInt(uintptr(fd), unix.F_GETFD, 0)
+		if fd >= leastInherited && filepath.Base(path) == fileName && flags&unix.FD_CLOEXEC == 0 {
+			_ = unix.Close(fd)
+		}
+	}
 }
 
 // placeOf returns where a file's lock is valid.
