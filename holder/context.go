@@ -2,9 +2,13 @@ package holder
 
 import (
 	"context"
+	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"example.com/tenure"
 )
 
 // A workContext is the context of one Do. It is bound to the lease only when
@@ -20,7 +24,32 @@ type workContext struct {
 type binding struct {
 	context.Context
 	cancel context.CancelCauseFunc
+	parent context.Context
 	to     *boundContext // nil if it was created cancelled
+}
+
+// Done checks the gate, and returns the context's channel.
+func (b *binding) Done() <-chan struct{} {
+	b.check()
+	return b.Context.Done()
+}
+
+// Err checks the gate, and returns the context's error.
+func (b *binding) Err() error {
+	b.check()
+	return b.Context.Err()
+}
+
+// check cancels b if the gate has closed. It does not rely on the goroutine that is ending
+// the lease's contexts, which may have been preempted.
+func (b *binding) check() {
+	if b.Context.Err() != nil {
+		return
+	}
+	_ = b.parent.Err() // the context of an outer lock checks its own gate, and cancels b
+	if cause := b.to.check(); cause != nil {
+		b.cancel(cause)
+	}
 }
 
 // returned stands for the binding of a context of which nobody had asked when
@@ -74,16 +103,19 @@ func (c *workContext) newBinding(ended bool) *binding {
 // holder sends a release. Call cancel when the work is done.
 func (l *Lease) WithContext(parent context.Context) (ctx context.Context, cancel context.CancelCauseFunc) {
 	b := l.derive(parent)
-	return b.Context, func(cause error) {
+	return b, func(cause error) {
 		b.cancel(cause)
 		b.end()
 	}
 }
 
 func (l *Lease) derive(parent context.Context) *binding {
-	b := &binding{to: l.boundContext()}
+	b := &binding{parent: parent, to: l.boundContext()}
 	b.Context, b.cancel = context.WithCancelCause(parent)
 	b.to.add(b)
+	if cause := b.to.cause.Load(); cause != nil {
+		b.cancel(cause)
+	}
 	return b
 }
 
@@ -101,23 +133,53 @@ func (c *workContext) end() {
 	}
 }
 
-// A boundContext is a lease's context. It is set and cancelled with the holder's
-// lock held.
+// A boundContext is a lease's context. It is set with the holder's lock held. Any goroutine
+// that finds the gate closed can cancel it without that lock.
 type boundContext struct {
-	ctx    context.Context
+	context.Context
 	cancel context.CancelCauseFunc
+	lease  *Lease
+	cause  atomic.Pointer[tenure.FencedError] // set once, before any cancellation
 
+	// mu is not held during a cancellation, which calls Done on the cancelled context's parent.
 	mu      sync.Mutex
 	derived map[*binding]struct{}
 }
 
+// Done checks the gate, and returns the context's channel.
+func (c *boundContext) Done() <-chan struct{} {
+	c.check()
+	return c.Context.Done()
+}
+
+// Err checks the gate, and returns the context's error.
+func (c *boundContext) Err() error {
+	c.check()
+	return c.Context.Err()
+}
+
+// check returns nil while the gate is open. Otherwise it cancels c and returns the cause.
+func (c *boundContext) check() *tenure.FencedError {
+	if l := c.lease; c.cause.Load() == nil {
+		if l.gate.isOpen(l.holder.clock) {
+			return nil
+		}
+		first := c.cause.CompareAndSwap(nil, l.fenced())
+		if first {
+			c.end()
+		}
+	}
+	cause := c.cause.Load()
+	if c.Context.Err() == nil {
+		c.cancel(cause)
+	}
+	return cause
+}
+
+// add registers b for end, which may have run already.
 func (c *boundContext) add(b *binding) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.ctx.Err() != nil {
-		b.cancel(context.Cause(c.ctx))
-		return
-	}
 	if c.derived == nil {
 		c.derived = make(map[*binding]struct{})
 	}
@@ -130,11 +192,13 @@ func (c *boundContext) remove(b *binding) {
 	delete(c.derived, b)
 }
 
-// end cancels the context and all that derive from it.
-func (c *boundContext) end(cause error) {
+// end cancels the context and all that derive from it. The cause must be set.
+func (c *boundContext) end() {
 	c.mu.Lock()
-	defer c.mu.Unlock()
-	for b := range c.derived {
+	derived := slices.Collect(maps.Keys(c.derived))
+	c.mu.Unlock()
+	cause := c.cause.Load()
+	for _, b := range derived {
 		b.cancel(cause)
 	}
 	c.cancel(cause)
@@ -146,12 +210,15 @@ func (c *boundContext) end(cause error) {
 // If the gate is closed now, the context is cancelled already. After a
 // resumption a new call gives a new one.
 //
-// The cancellation at the fence comes from a timer: a courtesy to stop work
-// that is in vain. Only the gate allows to acknowledge.
-func (l *Lease) Context() context.Context { return l.boundContext().ctx }
+// Its Err and Done methods read the clock. A call that begins after the fence therefore
+// reports the cancellation, however starved the process is. The same holds for the contexts
+// of [Lease.Do] and [Lease.WithContext]. A channel from an earlier call of Done, and a context
+// from [context.WithCancel] or [context.WithTimeout], end with the first such call or when
+// the runtime runs the holder's timer. Only the gate allows an acknowledgement.
+func (l *Lease) Context() context.Context { return l.boundContext() }
 
 func (l *Lease) boundContext() *boundContext {
-	if live := l.bound.Load(); live != nil && l.gate.pass(l.holder.clock) && live.ctx.Err() == nil {
+	if live := l.bound.Load(); live != nil && l.gate.pass(l.holder.clock) && live.cause.Load() == nil {
 		return live
 	}
 	return l.holder.bind(l)
@@ -163,9 +230,10 @@ func (h *Holder) bind(l *Lease) *boundContext {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	live := l.bound.Load()
-	if live == nil {
-		live = &boundContext{}
-		live.ctx, live.cancel = context.WithCancelCause(context.Background())
+	if live == nil || live.cause.Load() != nil {
+		l.unbind() // completes a cancellation that a check has begun
+		live = &boundContext{lease: l}
+		live.Context, live.cancel = context.WithCancelCause(context.Background())
 		l.bound.Store(live)
 	}
 	if !l.gate.pass(h.clock) {
@@ -180,7 +248,8 @@ func (h *Holder) bind(l *Lease) *boundContext {
 // closed.
 func (l *Lease) unbind() {
 	if live := l.bound.Swap(nil); live != nil {
-		live.end(l.fenced())
+		live.cause.CompareAndSwap(nil, l.fenced())
+		live.end()
 	}
 }
 

@@ -56,7 +56,8 @@
 //
 // # What it never does
 //
-// It never reads a wall clock. It never opens a gate again that was closed for
+// It never measures a lease on a wall clock, which the default gate reads only to
+// detect a suspended host. It never opens a gate again that was closed for
 // good. It never waits for the store, a lock or a reader of a channel to close
 // a gate. It never takes an error that is no answer for a loss, nor a silence
 // for success.

@@ -32,7 +32,7 @@ type Holder struct {
 	cadence cadence
 
 	scheduler congestion.Probe
-	lifeline  *lifeline // nil if it is disabled or the store offers none
+	lifeline  *lifeline // nil if it would have no dialer, unless the clock is Linux's default
 	roster    roster    // changed with the lock held
 
 	life     context.Context // ends, with ErrClosed as cause, at the call of Close
@@ -91,7 +91,10 @@ func start(cfg Config, dialer dialer) (*Holder, error) {
 		h.log.Warn("cannot record the owner; after a crash its leases must expire", "owner", h.owner, "error", err)
 	}
 	h.life, h.end = context.WithCancelCause(context.Background())
-	if dialer != nil && !cfg.DisableLifeline {
+	if cfg.DisableLifeline {
+		dialer = nil
+	}
+	if _, realTime := h.clock.(*bootClock); realTime || dialer != nil {
 		h.lifeline = newLifeline(h, dialer)
 		h.running.Go(h.lifeline.maintain)
 	}

@@ -150,6 +150,12 @@ func (g *gate) pass(clock tenure.Clock) bool {
 	return true
 }
 
+// isOpen is like pass, but does not count as a use of a resumed lease.
+func (g *gate) isOpen(clock tenure.Clock) bool {
+	now := g.read(clock)
+	return now < g.until(now)
+}
+
 // read returns the time to compare with the fence: a cheap upper bound if that passes,
 // and otherwise the exact time.
 func (g *gate) read(clock tenure.Clock) time.Duration {

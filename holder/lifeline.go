@@ -1,6 +1,7 @@
 package holder
 
 import (
+	"cmp"
 	"context"
 	"os"
 	"sync/atomic"
@@ -41,10 +42,11 @@ type dialer interface {
 // queue. If it is preempted, or its node fails, a later tick opens another line.
 //
 // The lifeline never takes the holder's lock, which a preempted goroutine may hold. It only
-// moves the fences of open gates. Losses and resumptions are left to the keeper.
+// moves the fences of open gates, and cancels the contexts of closed ones. Losses and
+// resumptions are left to the keeper.
 type lifeline struct {
 	holder   *Holder
-	dialer   dialer
+	dialer   dialer               // nil if the lifeline only cancels contexts
 	delay    func() time.Duration // of the scheduler
 	watchdog *congestion.Watchdog
 	ticks    chan struct{} // unbuffered: a tick goes to a line that waits for it
@@ -52,6 +54,7 @@ type lifeline struct {
 
 	current atomic.Pointer[route.Line] // the newest line, which replaces the others
 	cursor  atomic.Pointer[Lease]      // where the next scan continues; nil at the start
+	checked atomic.Pointer[Lease]      // the same, for checkContexts
 
 	waiting atomic.Int64 // lines that wait for a tick
 	stalled atomic.Int64 // ticks since a line made progress
@@ -74,7 +77,10 @@ func (f *lifeline) interval() time.Duration {
 
 // maintain runs until the holder is closed, and then waits for the lines.
 func (f *lifeline) maintain() {
-	f.dialer.Maintain(f.holder.life)
+	if f.dialer != nil {
+		f.dialer.Maintain(f.holder.life)
+	}
+	<-f.holder.life.Done()
 	f.watchdog.Stop()
 	for range mostLines {
 		f.slots <- struct{}{}
@@ -122,6 +128,7 @@ func (f *lifeline) tick() {
 		}
 		return
 	}
+	f.checkContexts()
 	f.stalled.Add(1)
 	if f.needsLine() {
 		select {
@@ -139,12 +146,26 @@ func (f *lifeline) tick() {
 	h.measure()
 }
 
+// checkContexts cancels the contexts of leases whose fences have passed. Each call continues
+// the previous call's scan.
+func (f *lifeline) checkContexts() {
+	l := cmp.Or(f.checked.Load(), f.holder.roster.first.Load())
+	now := f.holder.clock.Now()
+	for n := 0; l != nil && n < mostScanned; n++ {
+		if live := l.bound.Load(); live != nil && now >= l.gate.until(now) {
+			live.check()
+		}
+		l = l.listing.next.Load()
+	}
+	f.checked.Store(l)
+}
+
 // needsLine reports whether to start another line. Patience is counted in ticks as well as in
 // time: on an overloaded host, new lines would otherwise take all ticks from the older ones.
 func (f *lifeline) needsLine() bool {
 	h := f.holder
 	switch {
-	case !f.active(), h.clock.Now() < time.Duration(f.dialAfter.Load()):
+	case !f.active(), f.dialer == nil, h.clock.Now() < time.Duration(f.dialAfter.Load()):
 		return false
 	case f.waiting.Load() > 0 && f.stalled.Load() <= patientTicks:
 		return false

@@ -39,7 +39,7 @@ func (h *Holder) watchScheduler(now time.Duration) {
 	switch delay := h.scheduler.Peak(); {
 	case !s.warned && delay > limit:
 		s.warned = true
-		h.log.Warn(congestion.Warning, congestion.Field, &h.scheduler, "lifeline", h.lifeline != nil)
+		h.log.Warn(congestion.Warning, congestion.Field, &h.scheduler, "lifeline", h.lifeline != nil && h.lifeline.dialer != nil)
 	case s.warned && delay < limit/2:
 		s.warned = false
 		h.log.Info(congestion.Recovery)

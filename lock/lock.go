@@ -8,10 +8,11 @@
 //	... // ctx is cancelled if the lock is lost
 //
 // A lock is a lease. It is renewed while the process runs, and expires one TTL after a
-// crash. Its context is cancelled before another process can acquire the key, unless the
-// process is paused. So call [Held] before you acknowledge work, and pass its fencing
-// token to any shared store. A process that is only busy keeps its locks, unless its holder
-// has [holder.Config.DisableLifeline].
+// crash. Calls of Err and Done on its context report the loss before another process can
+// acquire the key, however busy this one is. Derived contexts end as described at
+// [holder.Lease.Context]. The process can still be paused after any check. So call [Held]
+// before you acknowledge work, and pass its fencing token to any shared store. A process that
+// is only busy keeps its locks, unless its holder has [holder.Config.DisableLifeline].
 //
 // A released lock leaves no record, so one lock per order is fine. On a finalized cluster,
 // a key that already has a record keeps it, and its data stays live. A holder can hold any

@@ -1,0 +1,150 @@
+package holder
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"example.com/tenure"
+	"example.com/tenure/holder/holdertest"
+)
+
+// A timerlessClock fires no timers, so its holder's keeper never runs at a fence.
+type timerlessClock struct{ tenure.Clock }
+
+func (c timerlessClock) AfterFunc(d time.Duration, _ func()) tenure.Timer {
+	return c.Clock.AfterFunc(d, func() {})
+}
+
+func unkeptLease(t *testing.T) *Lease {
+	clock := tenure.MonotonicClock()
+	return leaseOf(t, Config{Store: holdertest.NewStore(clock), Replica: "r", Clock: timerlessClock{clock}})
+}
+
+func leaseOf(t *testing.T, cfg Config) *Lease {
+	h, err := New(cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = h.Close(context.Background()) })
+	l, err := h.Acquire(t.Context(), "key")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return l
+}
+
+func hasErr(ctx context.Context) bool { return ctx.Err() != nil }
+
+func isDone(ctx context.Context) bool {
+	select {
+	case <-ctx.Done():
+		return true
+	default:
+		return false
+	}
+}
+
+func withLease(parent context.Context, l *Lease) context.Context {
+	ctx, _ := l.WithContext(parent)
+	return ctx
+}
+
+func TestContextsReportTheFenceWithoutTheKeeper(t *testing.T) {
+	type use = func(context.Context)
+	kinds := map[string]func(*testing.T, *Lease, use){
+		"Context":     func(_ *testing.T, l *Lease, f use) { f(l.Context()) },
+		"WithContext": func(t *testing.T, l *Lease, f use) { f(withLease(t.Context(), l)) },
+		"nested":      func(_ *testing.T, l *Lease, f use) { f(withLease(withLease(l.Context(), l), l)) },
+		"inner lease": func(t *testing.T, l *Lease, f use) {
+			time.Sleep(time.Second)
+			f(withLease(l.Context(), unkeptLease(t)))
+		},
+		"Do": func(t *testing.T, l *Lease, f use) {
+			_ = l.Do(t.Context(), func(ctx context.Context) error {
+				f(ctx)
+				return nil
+			})
+		},
+	}
+	for kind, with := range kinds {
+		for method, ended := range map[string]func(context.Context) bool{"Err": hasErr, "Done": isDone} {
+			t.Run(kind+"/"+method, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					l := unkeptLease(t)
+					with(t, l, func(ctx context.Context) { crossFence(t, l, ctx, ended) })
+				})
+			})
+		}
+	}
+}
+
+func crossFence(t *testing.T, l *Lease, ctx context.Context, ended func(context.Context) bool) {
+	derived, cancel := context.WithCancel(ctx)
+	defer cancel()
+	sibling, cancelSibling := context.WithCancel(withLease(t.Context(), l))
+	defer cancelSibling()
+	time.Sleep(l.Remaining() - time.Nanosecond)
+	if ended(ctx) {
+		t.Fatal("the context ended before the fence")
+	}
+	time.Sleep(time.Nanosecond)
+	l.holder.mu.Lock() // as a preempted keeper would
+	defer l.holder.mu.Unlock()
+	var callers sync.WaitGroup
+	for range 4 {
+		callers.Go(func() {
+			if !ended(ctx) {
+				t.Error("the context is live at the fence")
+			}
+		})
+	}
+	callers.Wait()
+	for _, c := range []context.Context{derived, sibling, ctx} {
+		if cause := context.Cause(c); !errors.Is(cause, tenure.ErrFenced) {
+			t.Errorf("the cause is %v", cause)
+		}
+	}
+}
+
+func TestContextsEndWhileTheirCancellerIsPreempted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := unkeptLease(t)
+		held := l.Context()
+		checked := withLease(t.Context(), l)
+		saved := withLease(t.Context(), l).Done()
+		// A check found the gate closed and got no further. A renewal then opened the gate.
+		l.bound.Load().cause.Store(l.fenced())
+		if held.Err() == nil || checked.Err() == nil {
+			t.Error("a context is live")
+		}
+		if err := l.Context().Err(); err != nil {
+			t.Errorf("the resumed lease's context has ended: %v", err)
+		}
+		<-saved
+	})
+}
+
+func TestWatchdogEndsDerivedContextsWithoutALifeline(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		clock := tenure.MonotonicClock()
+		boot := &bootClock{exact: clock.Now, cheap: func() (wall, mono time.Duration) { return clock.Now(), clock.Now() }}
+		l := leaseOf(t, Config{Store: holdertest.NewStore(clock), Replica: "r", Clock: boot, DisableLifeline: true})
+		derived, cancel := context.WithTimeout(withLease(t.Context(), l), time.Minute)
+		defer cancel()
+		fence := time.Now().Add(l.Remaining())
+		h := l.holder
+		h.mu.Lock() // the keeper neither renews nor reviews the lease from now on
+		h.lifeline.activeUntil.Store(int64(clock.Now() + time.Hour))
+		h.renewals.remove(&l.renewal)
+		h.deadlines.remove(&l.deadline)
+		h.mu.Unlock()
+		<-derived.Done()
+		if late := time.Since(fence); late < 0 || late > 2*longestTick {
+			t.Errorf("the context ended %v after the fence", late)
+		}
+	})
+}
