@@ -82,6 +82,9 @@ type Client struct {
 	turn   int           // which of the addresses is tried next
 	reads  int           // which of them is read from; clients begin at different ones
 	missed time.Duration // when the leader at hint could not be reached, 0 if it could
+
+	avoided    string // a leader that did not respond, and has accepted no connection since
+	rechecking bool   // a goroutine is connecting to it
 }
 
 // retryLeader is how long other nodes pass requests on before the client looks for
@@ -195,9 +198,36 @@ func (c *Client) choose() (addr string, forward bool) {
 		c.hint, c.missed = "", 0 // another may lead by now: the next node says who
 	}
 	if c.hint != "" && c.missed == 0 {
-		return c.hint, false
+		if c.hint != c.avoided {
+			return c.hint, false
+		}
+		c.missed = c.cfg.Clock.Now() + 1
+		c.recheck()
+	}
+	if c.at(c.turn) == c.avoided {
+		c.turn++
+		c.recheck()
 	}
 	return c.at(c.turn), c.missed != 0
+}
+
+// recheck connects to the avoided address in the background. A renewal that waited for that
+// dial would lose 2 s of its fence each time. It is called with the lock held.
+func (c *Client) recheck() {
+	if c.rechecking {
+		return
+	}
+	c.rechecking = true
+	addr := c.avoided
+	go func() {
+		_, _, err := c.conns.Get(c.life, addr)
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.rechecking = false
+		if err == nil && c.avoided == addr {
+			c.avoided = ""
+		}
+	}()
 }
 
 // failed moves on from an address: at lack of an answer, too, and not only when
@@ -207,6 +237,7 @@ func (c *Client) failed(addr string) {
 	defer c.mu.Unlock()
 	if addr == c.hint && c.missed == 0 {
 		c.missed = c.cfg.Clock.Now() + 1
+		c.avoided = addr
 	}
 	c.moveOn(&c.turn, addr)
 }
