@@ -167,7 +167,7 @@ func (m *monitor[T]) publish() {
 // survey returns the problems to publish, and logs those that are not among the known ones.
 func (m *monitor[T]) survey(known []load.Problem) []load.Problem {
 	m.resolveMoved()
-	problems := append(m.failures.Problems(), m.hung()...)
+	problems := slices.Concat(m.failures.Problems(), m.hung(), m.f.linkProblems())
 	if p := m.store.Load(); p != nil {
 		problems = append(problems, *p)
 	}

@@ -23,6 +23,7 @@ type peers struct {
 	listens     atomic.Bool // Listener has been called, so Addr is a TCP address
 	servesHTTP  atomic.Bool // Handle has been called, so Addr speaks HTTP
 	lastWarning atomic.Pointer[time.Time]
+	outages     atomic.Pointer[map[string]outage] // of the latest round of probes, by owner
 
 	forwarded task.Lull // interrupted by each request that is forwarded here while this replica leaves
 }
@@ -32,6 +33,7 @@ func (f *Fleet[T]) initPeers(ctx context.Context) {
 	cfg, p := &f.cfg, &f.peers
 	p.advert = link.NewAdvert()
 	p.local = link.Local{Identity: p.advert.Identity(), Dial: defaultDialer.DialContext}
+	p.local.Routes = &link.Routes{Life: f.life, Members: f.linkMembers, CloseIdle: f.closeIdle}
 	if t := httpproxy.Manageable(cfg.Transport); t != nil && t.DialContext != nil {
 		p.local.Dial = t.DialContext
 	}
@@ -66,6 +68,7 @@ func (p *peers) close() { p.proxy.Close() }
 // send anything else, with mutual TLS if Config.TLS is set. Connections of clients
 // pass through unchanged. Wrap every listener to which replicas forward, below any
 // TLS of the server's own. It needs a TCP path between replicas, with no HTTP proxy.
+// If that path breaks between two replicas, a third one relays their connections.
 func (f *Fleet[T]) Listener(l net.Listener) net.Listener {
 	if !f.peers.listens.Swap(true) && !f.peers.advert.Has(link.Handshake) {
 		f.setAttr(advertAttr, string(f.peers.advert+link.Handshake))

@@ -87,6 +87,8 @@ func (f *Fleet[T]) watchReach() {
 				reports = append(reports, f.keys.Unreachable(f.me, owner))
 			}
 		}
+		outages := failures
+		f.peers.outages.Store(&outages)
 		signs.Set(f.leaving, f.work, f.holder, reports)
 	}
 }

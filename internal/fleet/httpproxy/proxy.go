@@ -95,6 +95,17 @@ func (p *Proxy) peer(to Target, now time.Time) *peer {
 	return found
 }
 
+// CloseIdle closes the idle connections to one process.
+func (p *Proxy) CloseIdle(to link.Advert) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for target, peer := range p.peers {
+		if target.Advert == to {
+			go peer.closeIdle() // closing TLS can block
+		}
+	}
+}
+
 // Close closes idle connections, and busy ones when they become idle.
 func (p *Proxy) Close() {
 	p.mu.Lock()

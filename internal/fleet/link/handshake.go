@@ -28,6 +28,7 @@ type Local struct {
 	TLS        *tls.Config // nil without credentials
 	RequireTLS bool        // refuse plain text in both directions
 	Dial       func(ctx context.Context, network, addr string) (net.Conn, error)
+	Routes     *Routes // if it is nil, all connections are direct
 
 	// accepted maps the local address of each open connection from a peer, by
 	// pointer, to whether it uses TLS. HTTP and gRPC servers both pass that value
@@ -38,20 +39,39 @@ type Local struct {
 // Connect returns a connection on which the replica has proved its identity. The
 // error matches [ErrUnreachable] or [ErrIdentity].
 func (l *Local) Connect(ctx context.Context, addr string, to Advert) (net.Conn, error) {
+	if l.Routes == nil {
+		return l.connect(ctx, direct, addr, to, to.Identity().Token)
+	}
+	return l.Routes.connect(ctx, l, endpoint{addr, to})
+}
+
+// try checks that the replica completes a handshake over a route.
+func (l *Local) try(ctx context.Context, via Member, addr string, to Advert) error {
+	ctx, cancel := context.WithTimeout(ctx, HandshakeTimeout)
+	defer cancel()
+	conn, err := l.connect(ctx, via, addr, to, to.Identity().Token)
+	if err == nil {
+		_ = conn.Close()
+	}
+	return err
+}
+
+// connect ends the handshake with request, which is the replica's token or a relay request.
+func (l *Local) connect(ctx context.Context, via Member, addr string, to Advert, request string) (net.Conn, error) {
 	if l.RequireTLS && !to.Has(TLS) {
 		return nil, fmt.Errorf("%w: it does not use TLS; set TLS.Migrate until every replica does", ErrUnreachable)
 	}
 	if to == "" {
 		return nil, fmt.Errorf("%w: it runs an older release", ErrIdentity)
 	}
-	raw, err := l.Dial(ctx, "tcp", addr)
+	raw, err := l.dialThrough(ctx, via, addr, to)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrUnreachable, err)
 	}
 	ctx, cancel := context.WithTimeout(ctx, HandshakeTimeout)
 	defer cancel()
 	stop := context.AfterFunc(ctx, func() { _ = raw.Close() })
-	conn, err := l.greet(raw, to)
+	conn, err := l.greet(raw, to, request)
 	if !stop() {
 		err = ctx.Err()
 	}
@@ -65,7 +85,7 @@ func (l *Local) Connect(ctx context.Context, addr string, to Advert) (net.Conn, 
 	return nil, fmt.Errorf("%w: handshake: %w", ErrUnreachable, err)
 }
 
-func (l *Local) greet(conn net.Conn, to Advert) (net.Conn, error) {
+func (l *Local) greet(conn net.Conn, to Advert, request string) (net.Conn, error) {
 	mode := modePlain
 	if l.TLS != nil && to.Has(TLS) {
 		mode = modeTLS
@@ -90,7 +110,7 @@ func (l *Local) greet(conn net.Conn, to Advert) (net.Conn, error) {
 	} else if got != id.Proof {
 		return nil, fmt.Errorf("%w: it is another replica", ErrIdentity)
 	}
-	_, err := io.WriteString(conn, id.Token)
+	_, err := io.WriteString(conn, request)
 	return conn, err
 }
 
@@ -119,6 +139,9 @@ func (l *Local) admit(conn net.Conn) (net.Conn, error) {
 	token := make([]byte, digestLength)
 	if _, err := io.ReadFull(conn, token); err != nil {
 		return nil, err
+	}
+	if string(token) == relayRequest {
+		return nil, l.relay(conn)
 	}
 	if !l.Identity.Accepts(string(token)) {
 		return nil, errors.New("wrong token")

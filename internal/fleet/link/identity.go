@@ -11,7 +11,7 @@
 //	dialer:   the listener's token, if the proof is the expected one
 //
 // The application's protocol follows. An unrelated server receives only the
-// OPTIONS request.
+// OPTIONS request. If the link to a replica is broken, a third one relays: see [Routes].
 package link
 
 import (

@@ -64,6 +64,9 @@ func (l *listener) deliver(raw net.Conn) {
 	stop := context.AfterFunc(l.open, func() { _ = raw.Close() })
 	conn, err := l.classify(raw)
 	stop()
+	if errors.Is(err, errRelayed) {
+		return
+	}
 	if err != nil {
 		_ = raw.Close() // the dialer reports a failed handshake
 		return

@@ -36,6 +36,8 @@ func (k Kind) Describe() string {
 		return "the store is failing"
 	case Placement:
 		return "no replica accepts tenants"
+	case Link:
+		return "a link is broken"
 	case Open:
 		return "fails to open"
 	case Hung:

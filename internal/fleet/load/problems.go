@@ -20,6 +20,7 @@ type Kind string
 const (
 	Store     Kind = "store"     // the replica's health check fails
 	Placement Kind = "placement" // no replica accepts tenants
+	Link      Kind = "link"      // the replica cannot connect to another one, which others reach
 	Open      Kind = "open"      // the tenant fails to open
 	Hung      Kind = "hung"      // a request or a callback does not return
 	Request   Kind = "request"   // the tenant's requests fail
@@ -29,7 +30,7 @@ const (
 )
 
 // Kinds lists the kinds, likely causes before their effects.
-var Kinds = []Kind{Store, Placement, Open, Hung, Request, Alarm, Migration, Job}
+var Kinds = []Kind{Store, Placement, Link, Open, Hung, Request, Alarm, Migration, Job}
 
 // A Problem is a condition that needs an operator.
 type Problem struct {

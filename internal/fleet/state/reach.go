@@ -30,6 +30,9 @@ func (t *Table) putReport(rest string, r tenure.Record, now time.Time) {
 // AnyReport reports whether any replica fails to reach another.
 func (t *Table) AnyReport() bool { return len(t.reports) > 0 }
 
+// IsUnreachable reports whether enough replicas fail to reach owner for its tenants to move.
+func (t *Table) IsUnreachable(owner string) bool { return t.unreachable[owner] }
+
 // ring returns the replicas that probe each other. It is empty while a replica of
 // protocol 1 runs, because that one would not act on the result.
 func (t *Table) ring() []*Peer {

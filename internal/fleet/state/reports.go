@@ -155,6 +155,10 @@ func (s Status) Attention() string {
 			failing[p.Tenant] = true
 		case p.Kind == load.Store || p.Kind == load.Placement:
 			found = append(found, p.Kind.Describe())
+		case p.Kind == load.Link:
+			if !slices.Contains(found, p.Kind.Describe()) { // both ends report it
+				found = append(found, p.Kind.Describe())
+			}
 		default:
 			more = "more than "
 		}
