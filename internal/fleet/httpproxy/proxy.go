@@ -48,6 +48,8 @@ func (e *StatusError) Error() string { return e.Text }
 
 // A Proxy is one process's end of the HTTP hop. Set its fields before first use.
 type Proxy struct {
+	Streams Streams
+
 	Local     *link.Local
 	Transport http.RoundTripper
 	Replica   string

@@ -132,6 +132,7 @@ func (a *attempt) stopAfterDrain(interrupt func()) (release func()) {
 	finished := make(chan struct{})
 	stop := context.AfterFunc(a.proxy.Drained, func() {
 		defer close(finished)
+		a.reportCut()
 		a.cancel()
 		interrupt()
 	})
@@ -171,8 +172,10 @@ func (a *attempt) tunnel(response *http.Response) (link.Outcome, error) {
 	}
 	early, _ := buffered.Peek(buffered.Reader.Buffered())
 	results := make(chan error, 2)
-	go func() { results <- pump(owner, io.MultiReader(bytes.NewReader(early), client)) }()
-	go func() { results <- pump(client, owner) }()
+	var used activity
+	defer a.stopWhenIdle(&used)()
+	go func() { results <- pump(owner, io.TeeReader(io.MultiReader(bytes.NewReader(early), client), &used)) }()
+	go func() { results <- pump(client, io.TeeReader(owner, &used)) }()
 	if <-results == nil { // half-closed: the other direction continues
 		<-results
 	}

@@ -28,6 +28,10 @@ type Status struct {
 	failingJobs []string // tenants, until Sorted adds them to Problems
 }
 
+// RepairReplica is the name under which 'tenure data' holds a tenant. It never joins the fleet, so
+// the status lists that tenant as unserved, but no replica as dead.
+const RepairReplica = "tenure-data-restore"
+
 // A Quarantined is a tenant that was being opened when replicas crashed.
 type Quarantined struct {
 	Tenant  string
@@ -86,7 +90,7 @@ func (t *Table) Status() Status { return t.Unsorted().Sorted() }
 func (t *Table) Overview() Status {
 	s := Status{Fleet: string(t.Keys), OnDemand: t.OnDemand, Replicas: []Replica{}, Moves: []Move{}, Unserved: []Unserved{}, Cordons: []string{}}
 	for _, p := range t.peers {
-		if !p.Runs() && len(p.Tenants) == 0 {
+		if !p.Runs() && (len(p.Tenants) == 0 || p.Replica == RepairReplica) {
 			continue
 		}
 		_, cordoned := t.cordons[p.Replica]
