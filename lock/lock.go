@@ -11,8 +11,12 @@
 // crash. Calls of Err and Done on its context report the loss before another process can
 // acquire the key, however busy this one is. Derived contexts end as described at
 // [holder.Lease.Context]. The process can still be paused after any check. So call [Held]
-// before you acknowledge work, and pass its fencing token to any shared store. A process that
-// is only busy keeps its locks, unless its holder has [holder.Config.DisableLifeline].
+// before you acknowledge work, and pass its fencing token to any shared store. Store the token
+// there before you read data that you will write back: otherwise a former holder's write can
+// land between your read and your write.
+//
+// A process that is only busy keeps its locks, unless its holder has
+// [holder.Config.DisableLifeline].
 //
 // A released lock leaves no record, so one lock per order is fine. On a finalized cluster,
 // a key that already has a record keeps it, and its data stays live. A holder can hold any
