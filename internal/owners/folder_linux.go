@@ -15,57 +15,56 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// fileName is the file in a data folder that has the owners.
+// fileName is the file in a data directory that lists the owners.
 const fileName = "owners"
 
-// A Folder is a data folder in which the owners of this process stand.
+// A Folder is a data directory that records the owners of this process.
 //
-// Who opens it and gets its lock has proof that the processes which wrote there
-// before are dead, and what they started since:
+// Acquiring its lock proves that the earlier writers and their descendants have exited:
 //
-//   - Each had the lock from before it wrote an owner until it ended: the file is
-//     never closed. It is not the lock of the folder's node, which goes when the
-//     node is closed or fails, while the process may still serve.
-//   - What a process starts inherits the lock, since it may write in its name.
-//   - It was the same lock: the file says on which boot of the machine, device and
-//     inode it was written. A copy of the folder, the same volume on another
-//     machine, and one behind a network, whose locks can be lost, prove nothing.
+//   - Each writer held the lock from before it recorded an owner until it exited, because the
+//     file is never closed. The node's own lock proves less: it is released when the node
+//     closes or fails, while the process may still serve.
+//   - Child processes inherit the lock, because they may write on their parent's behalf.
+//   - The file records the boot ID, device and inode, which show that the lock is the same.
+//     A copy of the directory, or its volume on another machine, proves nothing. Neither does
+//     a network file system, where a live process can lose a lock.
 type Folder struct {
 	file *os.File
 	at   place
-	dead []string // of earlier processes, not released yet
+	dead []string // owners of earlier processes that may still hold leases
 }
 
-// A place is where a lock is valid.
+// A place identifies one file during one boot, and therefore one lock.
 type place struct {
 	Boot   string `json:"boot"`
 	Device uint64 `json:"device"`
 	Inode  uint64 `json:"inode"`
 }
 
-// A page is what the file has.
+// A page is the content of the file.
 type page struct {
 	place
 	Owners []string `json:"owners"`
 }
 
-// ErrAlive says that another process has the folder's lock.
+// ErrAlive means that another process holds the directory's lock.
 var ErrAlive = errors.New("a process that used this data directory, or one of its children, is still running")
 
-// leastInherited keeps the lock's descriptor clear of those that a process gives to
-// what it starts, which are numbered from 0 on.
+// leastInherited keeps the lock's descriptor above those that a process assigns to its
+// children, which start at 0.
 const leastInherited = 100
 
-// A process that was killed takes a moment to end, and whoever starts the next one knows only its
-// parent. It is waited for as long as the node waits for its own lock.
+// A killed service can outlive its supervisor for a moment, and a service manager waits only
+// for the supervisor. Open therefore waits as long as a node waits for its own lock.
 const (
 	lockWait  = time.Second
 	lockPause = 10 * time.Millisecond
 )
 
-// Open opens a data folder, which it makes if need be, and writes the owners of this
-// process there. It returns nil if they are not to be written down. To open it again returns the
-// same Folder. While another process has the lock it blocks, and after a second returns [ErrAlive].
+// Open creates the directory if necessary, and records the owners of this process there. It
+// returns nil before [Enable]. A second call returns the same Folder. If another process
+// holds the lock for a second, the error is [ErrAlive].
 func Open(dir string) (*Folder, error) {
 	for began := time.Now(); ; time.Sleep(lockPause) {
 		if f, err := tryOpen(dir); !errors.Is(err, ErrAlive) || time.Since(began) > lockWait {
@@ -103,8 +102,8 @@ func tryOpen(dir string) (*Folder, error) {
 		}
 		return nil, errors.Join(fmt.Errorf("%s: %w", path, err), file.Close())
 	}
-	// The duplicates have the same lock, and are not closed when a program is started. One is
-	// not enough: Go may use the number behind the highest that it gives to the program.
+	// The duplicates share the lock, and stay open across exec. Two are needed, because Go may
+	// overwrite the descriptor after the highest one that it passes to a child.
 	for _, least := range []int{leastInherited, 2 * leastInherited} {
 		if _, err := unix.FcntlInt(file.Fd(), unix.F_DUPFD, least); err != nil {
 			return nil, errors.Join(fmt.Errorf("%s: %w", path, err), file.Close())
@@ -152,8 +151,7 @@ func placeOf(file *os.File) (p place, err error) {
 	return place{Boot: strings.TrimSpace(string(boot)), Device: stat.Dev, Inode: stat.Ino}, err
 }
 
-// read returns the owners that stand in the file, if they were written there
-// under this lock. What can't be read has no proof.
+// read returns the file's owners if they were recorded under this lock. A damaged file has none.
 func (f *Folder) read() ([]string, error) {
 	raw, err := io.ReadAll(io.LimitReader(f.file, 32<<20)) // a longer file is invalid JSON
 	if err != nil {
@@ -166,8 +164,8 @@ func (f *Folder) read() ([]string, error) {
 	return p.Owners, nil
 }
 
-// save writes down all owners: those that are to be released, and this
-// process's. If it is interrupted the file can't be read, and leases run out.
+// save records the dead owners and those of this process. An interrupted write damages the
+// file, and the leases then expire normally.
 func (f *Folder) save() error {
 	raw, err := json.Marshal(page{f.at, append(slices.Clone(f.dead), living()...)})
 	if err != nil {
@@ -189,7 +187,7 @@ func (f *Folder) Dead() []string {
 	return slices.Clone(f.dead)
 }
 
-// Released says that nothing of the dead is left.
+// Released removes the dead owners from the file, after their leases have been released.
 func (f *Folder) Released() error {
 	process.mu.Lock()
 	defer process.mu.Unlock()

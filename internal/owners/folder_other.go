@@ -2,16 +2,15 @@
 
 package owners
 
-// A Folder is a data folder in which the owners of this process stand, on
-// Linux.
+// A Folder is a data directory that records owners. Only Linux has one.
 type Folder struct{}
 
-// Open returns nil: nothing is written down.
+// Open returns nil, because this system records no owners.
 func Open(string) (*Folder, error) { return nil, nil }
 
 func (*Folder) save() error { return nil }
 
-// Dead returns nobody.
+// Dead returns nil.
 func (*Folder) Dead() []string { return nil }
 
 // Released does nothing.

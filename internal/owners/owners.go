@@ -1,10 +1,9 @@
-// Package owners knows the lease owners of this process, and writes them down
-// for whoever outlives it and can prove that it is dead: the process's parent
-// (package lastwill) and the next process that opens the same data folder.
+// Package owners records the lease owners of this process for the two processes that can
+// prove its exit: its parent (package lastwill), and the next process that opens the same
+// data directory.
 //
-// It does nothing until [Enable] is called, which package lastwill does: to
-// release what a dead process held is right only where the store that the
-// leases guard keeps the rule of the durable layer.
+// It does nothing until package lastwill calls [Enable], because releasing an exited
+// process's leases is safe only if the data store is fenced.
 package owners
 
 import (
@@ -21,38 +20,36 @@ import (
 // package lastwill must not call [Enable] in it.
 const NodeVariable = "TENURE_NODE_CHILD"
 
-// A Message tells the parent something new. One field is set, or Cluster and
-// Addrs.
+// A Message reports a change to the parent. It has Begins, Ends, or both Cluster and Addrs.
 type Message struct {
 	Begins  string   `json:"begins,omitempty"`  // an owner that is about to acquire
 	Ends    string   `json:"ends,omitempty"`    // an owner that has released everything
-	Cluster int      `json:"cluster,omitempty"` // a cluster that the owners may have leases of, from 1 on
-	Addrs   []string `json:"addrs,omitempty"`   // of its nodes, as far as they are known now
+	Cluster int      `json:"cluster,omitempty"` // the number of a registered cluster, starting at 1
+	Addrs   []string `json:"addrs,omitempty"`   // the known addresses of that cluster's nodes
 }
 
-// process is what this process has. There is one, since a process dies as a
-// whole.
+// process is global, because all owners of a process exit together.
 var process struct {
 	mu       sync.Mutex
 	enabled  bool
 	parent   *json.Encoder
 	owners   map[string]bool
 	clusters []func() []string
-	told     [][]string // of each cluster
+	told     [][]string // each cluster's addresses, as last sent
 	folders  []*Folder
 }
 
-// addrsInterval is how often the parent is told new addresses.
+// addrsInterval is how often changed addresses are sent to the parent.
 const addrsInterval = time.Second
 
-// Enable begins to write owners down, and to tell them to the parent.
+// Enable starts recording owners and reporting them to the parent.
 func Enable(parent io.Writer) {
 	process.mu.Lock()
 	defer process.mu.Unlock()
 	process.enabled = true
 	process.parent = json.NewEncoder(parent)
 	process.owners = map[string]bool{}
-	go func() { // as long as the process
+	go func() { // it runs until the process exits
 		for {
 			time.Sleep(addrsInterval)
 			process.mu.Lock()
@@ -62,9 +59,8 @@ func Enable(parent io.Writer) {
 	}()
 }
 
-// Begin is called before an owner asks for its first lease. When it returns, the
-// owner is known to who outlives this process. The error says that one of them
-// does not know it: its leases may have to run out.
+// Begin records an owner, and must be called before the owner's first acquire. After an
+// error, the parent or a directory lacks the owner, so its leases may have to expire.
 func Begin(owner string) error {
 	process.mu.Lock()
 	defer process.mu.Unlock()
@@ -82,8 +78,7 @@ func Begin(owner string) error {
 	return err
 }
 
-// End is called when an owner has released all that it had, and will ask for
-// nothing more.
+// End removes an owner that has released all of its leases and will acquire no more.
 func End(owner string) {
 	process.mu.Lock()
 	defer process.mu.Unlock()
@@ -91,14 +86,13 @@ func End(owner string) {
 		return
 	}
 	delete(process.owners, owner)
-	_ = process.parent.Encode(Message{Ends: owner}) // to release nothing costs only time
+	_ = process.parent.Encode(Message{Ends: owner}) // a stale owner costs only a listing
 	for _, f := range process.folders {
-		_ = f.save() // so here
+		_ = f.save() // the same applies here
 	}
 }
 
-// Cluster makes a cluster known, by what returns the present addresses of its
-// nodes.
+// Cluster registers a cluster. addrs returns the current addresses of its nodes.
 func Cluster(addrs func() []string) {
 	process.mu.Lock()
 	defer process.mu.Unlock()
@@ -109,8 +103,7 @@ func Cluster(addrs func() []string) {
 	tellAddrs()
 }
 
-// tellAddrs tells the parent of addresses that have changed. The caller has the
-// lock.
+// tellAddrs sends changed addresses to the parent. The caller holds the lock.
 func tellAddrs() {
 	for i, addrs := range process.clusters {
 		now := slices.Sorted(slices.Values(addrs()))

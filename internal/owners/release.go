@@ -7,23 +7,21 @@ import (
 	"example.com/tenure"
 )
 
-// A Releaser is what releases the leases of a dead owner.
+// A Releaser is a node or a client that can list and release leases.
 type Releaser interface {
 	List(ctx context.Context, l tenure.Listing) (tenure.Page, error)
 	Release(ctx context.Context, req tenure.ReleaseRequest) []tenure.Result
 }
 
-// An acquire that was under way when its process died may be applied after the
-// first look. Its connection has ended with the process, so what comes comes
-// soon; what a node holds back for longer has to run out.
+// An acquire that was in flight at the exit can commit after the first listing, so the
+// listing is repeated. A lease that is granted after the last listing expires normally.
 const (
 	lookAgain = 50 * time.Millisecond
-	quietLook = 2 // that find nothing, and then it is over
+	quietLook = 2 // consecutive empty listings end the release
 )
 
-// Release ends every tenure of owners whose process is dead, and returns how
-// many there were. Nothing else may be asked for in their names any more: only
-// who has proof that the process has ended may call it. It tries until ctx ends.
+// Release releases all leases of the dead owners, and returns their number. The caller must
+// have proof that their process has exited. Release retries until ctx is cancelled.
 func Release(ctx context.Context, cluster Releaser, dead []string) (released int, err error) {
 	for quiet := 0; ; {
 		found, err := releaseOnce(ctx, cluster, dead)
