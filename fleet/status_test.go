@@ -123,7 +123,7 @@ func whyItMoves(t *testing.T) {
 					t.Errorf("want 10 tenants to move from %s to %s: %s; there are %+v, %v", from, to, why, moves, err)
 				}
 			}
-			if line := fmt.Sprintf("tenants are to move: number=10 why=%s", why); strings.Count(log.String(), line) != 1 {
+			if line := fmt.Sprintf("planned tenant moves: number=10 why=%s", why); strings.Count(log.String(), line) != 1 {
 				t.Errorf("want one line with %q in %s", line, log.String())
 			}
 		}

@@ -259,7 +259,7 @@ func (p *Planner) plan(ctx context.Context) time.Duration {
 	p.evening = counts[placement.Balance] > 0 || p.evening && s.busy
 	for why, count := range counts {
 		if !slices.Contains(p.logged, why) {
-			p.Logger.Info("tenants are to move", "number", count, "why", why)
+			p.Logger.Info("planned tenant moves", "number", count, "why", why)
 		}
 	}
 	p.logged = slices.Collect(maps.Keys(counts))
