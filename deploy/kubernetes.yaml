@@ -56,7 +56,7 @@ spec:
               labelSelector: {matchLabels: {app: tenure}}
       containers:
         - name: tenure
-          image: tenure:0.5.0
+          image: tenure:0.6.0
           command: [tenure, serve]
           args:
             - --id=$(POD)

@@ -5,7 +5,7 @@ go 1.25.0
 replace example.com/tenure => ../..
 
 require (
-	example.com/tenure v0.5.0
+	example.com/tenure v0.6.0
 	github.com/caddyserver/certmagic v0.25.1
 )
 
