@@ -157,6 +157,8 @@ after the backup are lost. The command writes the data directory of one node.
 Start it with 'tenure serve'; other nodes join with empty data directories.
 FILE can be compressed with gzip, or '-' for standard input.
 
+This command restores no tenant data. For that, see 'tenure data restore'.
+
 If the old and the new cluster both run, a key can have two owners. restore
 contacts the old addresses and fails if anything responds, except a node that is
 waiting for a cluster. Contacting nodes with TLS requires a certificate. Silence

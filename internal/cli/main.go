@@ -120,18 +120,30 @@ func (c *call) do(ctx context.Context, v verb, args []string) error {
 	return act(ctx)
 }
 
-// verbs returns all verbs in the order of the overview.
-func verbs() []verb {
-	return []verb{
-		devVerb, serveVerb, initVerb,
-		acquireVerb, renewVerb, releaseVerb, forgetVerb, getVerb, listVerb, watchVerb, historyVerb,
-		runVerb, hostVerb,
-		fleetVerb, dataVerb,
-		statusVerb, membersVerb, joinVerb, removeVerb, transferVerb,
-		backupVerb, inspectVerb, restoreVerb,
-		certVerb, clusterVerb, pruneVerb, finalizeVerb,
-		completionVerb, versionVerb,
+// A commandGroup is a section of the overview.
+type commandGroup struct {
+	title string
+	verbs []verb
+}
+
+func commandGroups() []commandGroup {
+	return []commandGroup{
+		{"Start a cluster", []verb{devVerb, serveVerb, initVerb, certVerb}},
+		{"Hold leases", []verb{runVerb, acquireVerb, renewVerb, releaseVerb, forgetVerb}},
+		{"Find owners", []verb{getVerb, listVerb, watchVerb, historyVerb}},
+		{"Run services and manage their tenants", []verb{hostVerb, fleetVerb, dataVerb}},
+		{"Operate the cluster", []verb{statusVerb, membersVerb, joinVerb, removeVerb, transferVerb, clusterVerb, pruneVerb, finalizeVerb}},
+		{"Back up and recover the cluster (for tenant data, see 'tenure help data')", []verb{backupVerb, inspectVerb, restoreVerb}},
+		{"Other commands", []verb{completionVerb, versionVerb}},
 	}
+}
+
+// verbs returns all verbs in the order of the overview.
+func verbs() (all []verb) {
+	for _, group := range commandGroups() {
+		all = append(all, group.verbs...)
+	}
+	return all
 }
 
 func noVerb(name string) error {
@@ -200,12 +212,13 @@ func declare(v verb) *call {
 
 func overview() string {
 	var text strings.Builder
-	text.WriteString("tenure: a key has at most one owner at a time\n\nusage: tenure COMMAND [arguments]\n\n")
-	w := tabwriter.NewWriter(&text, 0, 0, 2, ' ', 0)
-	for _, v := range verbs() {
-		fmt.Fprintf(w, "  %s\t%s\n", v.name, v.summary)
+	text.WriteString("tenure: a key has at most one owner at a time\n\nusage: tenure COMMAND [arguments]\n")
+	for _, group := range commandGroups() {
+		fmt.Fprintf(&text, "\n%s:\n", group.title)
+		for _, v := range group.verbs {
+			fmt.Fprintf(&text, "  %-10s  %s\n", v.name, v.summary)
+		}
 	}
-	_ = w.Flush() // a strings.Builder takes everything
 	text.WriteString(`
 Run 'tenure help COMMAND' for details, or 'tenure dev' to start a local cluster.
 
