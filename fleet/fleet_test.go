@@ -27,6 +27,9 @@ import (
 
 func TestMain(m *testing.M) {
 	longtest.Overlap(5)
+	if underRace {
+		longtest.OneCPU()
+	}
 	longtest.RelaxGC()
 	m.Run()
 }

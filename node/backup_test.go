@@ -593,7 +593,7 @@ func TestNewcomerGivesWayForGood(t *testing.T) {
 			if err == nil {
 				n.Close()
 				if network.dials.Load() <= answeredDials {
-					t.Skip("n1 was not seen: it was too slow to answer")
+					longtest.Missed(t, "n1 responded too slowly for n2 to see it")
 				}
 				t.Fatal("n2 was started beside the other cluster")
 			}

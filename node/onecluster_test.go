@@ -13,6 +13,7 @@ import (
 
 	"example.com/tenure"
 	"example.com/tenure/internal/freeport"
+	"example.com/tenure/internal/longtest"
 	"example.com/tenure/node"
 )
 
@@ -171,7 +172,7 @@ func TestExchangeThatWasCut(t *testing.T) {
 		select {
 		case <-died:
 		case <-time.After(40 * time.Second):
-			t.Skip("another node led the exchange than the one that was to die in it")
+			longtest.Missed(t, "n3 was not the leader when n2 was replaced")
 		}
 		n2.Close()
 		delete(c.nodes, "n2")

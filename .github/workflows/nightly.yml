@@ -18,6 +18,8 @@ jobs:
           - {part: race, minutes: 150}
           - {part: adapters, minutes: 60}
           - {part: releases, minutes: 90}
+          - {part: toolchains, minutes: 45}
+          - {part: vulnerabilities, minutes: 20}
           - {part: deployments, minutes: 90}
           - {part: stores, minutes: 60}
           - {part: sdk, minutes: 45}

@@ -20,8 +20,9 @@ jobs:
       - uses: actions/setup-go@v6
         with:
           go-version: 1.26.x
+          check-latest: true # an older patch would fail the check for vulnerabilities
           cache: false # the parts compile different packages, but would share one cache key
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
       - name: Allow user namespaces, which Chromium's sandbox and some tests need

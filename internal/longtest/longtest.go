@@ -50,6 +50,16 @@ func Overlap(n int) {
 	}
 }
 
+// OneCPU runs the tests one at a time on one CPU, where virtual time cannot crash the race
+// detector (golang.org/issue/78156). It is for TestMain. The flags -cpu and -parallel still
+// override it.
+func OneCPU() {
+	Overlap(1)
+	if err := flag.Set("test.cpu", "1"); err != nil {
+		panic(err)
+	}
+}
+
 // RelaxGC lets the heap grow further between collections, which saves a fifth of a
 // simulation's CPU time. It is for TestMain. The variable GOGC still overrides it.
 func RelaxGC() {
