@@ -45,6 +45,8 @@ type verb struct {
 	name    string
 	summary string // a line of the overview
 	help    string // more than the summary, for 'tenure help VERB'
+	// actionHelp, if set, returns the help of the action that the arguments name, or "".
+	actionHelp func(c *call, args []string) string
 	// prepare declares the verb's flags and operands and returns what it does
 	// once they have been read.
 	prepare func(c *call) action
@@ -108,7 +110,7 @@ func (c *call) do(ctx context.Context, v verb, args []string) error {
 	c.out.format = c.format()
 	err := c.parse(args)
 	if errors.Is(err, flag.ErrHelp) {
-		return c.out.text(c.helpText(v))
+		return c.out.text(c.helpText(v, args...))
 	}
 	c.warnOfNearMisses()
 	if err != nil {
@@ -199,7 +201,7 @@ func (c *call) help(args []string) error {
 	if !ok {
 		return noVerb(args[0])
 	}
-	return c.out.text(declare(v).helpText(v))
+	return c.out.text(declare(v).helpText(v, args[1:]...))
 }
 
 // declare returns a call that has the flags and operands of a command, to inspect them.
@@ -228,7 +230,12 @@ exit codes: 0 done, 1 failed, 2 wrong usage, 3 held, 4 lost, 5 unavailable
 }
 
 // helpText returns the help of a verb whose flags have been declared.
-func (c *call) helpText(v verb) string {
+func (c *call) helpText(v verb, args ...string) string {
+	if v.actionHelp != nil {
+		if text := v.actionHelp(c, args); text != "" {
+			return text
+		}
+	}
 	var text strings.Builder
 	fmt.Fprintf(&text, "usage: %s\n\n%s\n\n%s", c.synopsis(), v.summary, strings.TrimLeft(v.help, "\n"))
 	text.WriteString("\nflags (anywhere before '--'):\n")
