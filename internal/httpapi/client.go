@@ -57,13 +57,13 @@ func NewClient(addrs ...string) (*Client, error) {
 	transport := &http.Transport{
 		// No proxy: the nodes are the fleet's own, and a proxy that waits for
 		// a whole answer would hold up a watch.
-		DialContext:         (&net.Dialer{Timeout: dialTimeout}).DialContext,
+		DialContext:         dialNode,
 		MaxIdleConnsPerHost: 16,
 		IdleConnTimeout:     time.Minute,
 	}
 	asItIs := func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 	return &Client{
-		targets: targets{addrs: slices.Clone(addrs), lookup: net.DefaultResolver.LookupHost},
+		targets: targets{addrs: slices.Clone(addrs), lookup: wire.LookupPeer},
 		http:    &http.Client{Transport: transport, CheckRedirect: asItIs},
 	}, nil
 }
@@ -71,6 +71,10 @@ func NewClient(addrs ...string) (*Client, error) {
 // dialTimeout bounds one attempt to connect, so that an address which swallows
 // packets leaves time for the others.
 const dialTimeout = 2 * time.Second
+
+func dialNode(ctx context.Context, _, addr string) (net.Conn, error) {
+	return wire.DialPeer(ctx, &net.Dialer{Timeout: dialTimeout}, addr)
+}
 
 const boundAddr = "HOST:PORT with a port from 1 to 65535"
 

@@ -119,6 +119,7 @@ func (p *Pin) Meet(addr string, node Hello) *Refused {
 		return &Refused{Code: CodeNotMember, Peer: node, Message: "it has no cluster yet"}
 	}
 	if message := Apart(p.known, node); message != "" && !p.replaced(addr, node.ClusterID) {
+		systemNames.forget(addr) // a remembered IP address must not move the client to another cluster
 		return &Refused{Code: CodeOtherCluster, Peer: node, Message: message}
 	}
 	p.known, p.others = Hello{ClusterID: node.ClusterID, Predecessors: node.Predecessors}, nil

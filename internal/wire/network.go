@@ -26,7 +26,7 @@ type Network interface {
 }
 
 // TCP returns the system's network. A connection whose other end has vanished
-// breaks after about ten seconds.
+// breaks after about ten seconds. It resolves names with [LookupPeer].
 func TCP() Network { return tcp{} }
 
 // wsaConnRefused is WSAECONNREFUSED. Windows never returns syscall.ECONNREFUSED.
@@ -63,8 +63,7 @@ func (tcp) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	if id, displaced := strings.CutSuffix(addr, Nowhere); displaced {
 		return nil, fmt.Errorf("dial %s: another node has taken the address of %s: start %[2]s at a free address, or remove it", addr, id)
 	}
-	dialer := net.Dialer{KeepAliveConfig: keepAlive}
-	c, err := dialer.DialContext(ctx, "tcp", addr)
+	c, err := DialPeer(ctx, &net.Dialer{KeepAliveConfig: keepAlive}, addr)
 	if err != nil {
 		return nil, err
 	}
