@@ -55,8 +55,8 @@ type Ownership struct {
 	// Age is how long ago a node last heard from its leader how far the log was
 	// committed, and had applied and, to a client, told that much: but for the time
 	// that the messages took, the answer is not older. It is 0 on the leader, which
-	// may take an election timeout to notice that it was deposed, and then leaves out
-	// for how long it may have been frozen. It is negative while it is not known:
-	// before a node or client that was opened has caught up.
+	// may take an election timeout (up to ten with slow disks or links) to notice that it
+	// was deposed, and then leaves out for how long it may have been frozen. It is negative
+	// while it is not known: before a node or client that was opened has caught up.
 	Age time.Duration
 }

@@ -236,7 +236,11 @@ func (m *membership) introduction() *wire.Identity {
 // where the others look for it: another process may have its name. It returns
 // the answers, and an error that names the nodes of which something is wrong.
 func (m *membership) ask(op byte, request any) ([]*wire.Identity, error) {
-	ctx, cancel := context.WithTimeout(m.ctx, surveyTimeout)
+	timeout := surveyTimeout
+	if op == wire.OpPromise {
+		timeout += m.cfg.longestElection() // the nodes write to their disks
+	}
+	ctx, cancel := context.WithTimeout(m.ctx, timeout)
 	defer cancel()
 	answers := make([]*wire.Identity, len(m.cfg.Peers))
 	errs := make([]error, len(m.cfg.Peers))
@@ -316,7 +320,7 @@ func (m *membership) tryBootstrap(listed []*wire.Identity) error {
 // proposeCluster sends a bootstrap to all its nodes, and returns how many took it
 // and why the others did not.
 func (m *membership) proposeCluster(f *wire.Bootstrap) (took int, err error) {
-	ctx, cancel := context.WithTimeout(m.ctx, surveyTimeout)
+	ctx, cancel := context.WithTimeout(m.ctx, surveyTimeout+m.cfg.longestElection())
 	defer cancel()
 	answers := make(chan error, len(f.Cluster.Members))
 	for _, to := range f.Cluster.Members {

@@ -69,14 +69,8 @@ func (n *Node) boundLog(r *raft.Raft) {
 		records, _ := n.machine.Len()
 		average := (now.Bytes - judged.Bytes) / (now.Entries - judged.Entries)
 		judged = now
-		limits := r.ReloadableConfig()
-		threshold, trailing := logLimits(int(average), records, n.cfg.SnapshotThreshold)
-		if limits.SnapshotThreshold == threshold && limits.TrailingLogs == trailing {
-			continue
-		}
-		limits.SnapshotThreshold, limits.TrailingLogs = threshold, trailing
-		if err := r.ReloadConfig(limits); err != nil {
-			n.log.Error("cannot update the log compaction limits", "threshold", threshold, "trailing", trailing, "error", err)
-		}
+		n.reloadRaft(r, func(c *raft.ReloadableConfig) {
+			c.SnapshotThreshold, c.TrailingLogs = logLimits(int(average), records, n.cfg.SnapshotThreshold)
+		})
 	}
 }

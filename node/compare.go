@@ -18,6 +18,7 @@ const compareInterval = time.Second
 func (n *Node) stateAt(index uint64) *wire.State {
 	applied, checksum := n.machine.Checksum()
 	s := &wire.State{Applied: applied, Index: applied, Checksum: checksum, Version: BuildVersion(), KnownMoves: n.membership.knownMoves()}
+	s.SyncTime = n.guard.SyncTime()
 	s.Starved = n.starvation.direct.list()
 	if at, ok := n.machine.ChecksumAt(index); ok {
 		s.Index, s.Checksum = index, at
@@ -54,11 +55,12 @@ func (n *Node) compareStates() {
 // poll asks every other node, and counts those that agree and those that
 // differ. A node that doesn't answer, or shares no index, is neither.
 func (n *Node) poll() (same, differ int, leaderDiffers bool) {
-	ctx, cancel := context.WithTimeout(n.ctx, compareInterval)
+	ctx, cancel := context.WithTimeout(n.ctx, max(compareInterval, n.timeouts().Contact))
 	defer cancel()
 	leader, _ := n.leader()
 	var asked sync.WaitGroup
 	var mu sync.Mutex // of the results
+	responded := make(map[raft.ServerID]bool)
 	for _, s := range n.latest().Servers {
 		id, _ := splitServerID(s.ID)
 		if id == n.cfg.ID {
@@ -71,6 +73,7 @@ func (n *Node) poll() (same, differ int, leaderDiffers bool) {
 			}
 			mu.Lock()
 			defer mu.Unlock()
+			responded[s.ID] = err == nil
 			switch {
 			case !known || s.Suffrage != raft.Voter:
 			case equal:
@@ -83,6 +86,7 @@ func (n *Node) poll() (same, differ int, leaderDiffers bool) {
 		})
 	}
 	asked.Wait()
+	n.pacing.keepOnly(responded)
 	return same, differ, leaderDiffers
 }
 
@@ -99,16 +103,21 @@ func (n *Node) compareWith(ctx context.Context, s raft.Server) (equal, known boo
 		figures.answered(nil, err, 0)
 		return false, false, err
 	}
+	if peer.NodeID != id { // the name led to an IP address that another node has taken
+		n.conns.Rotate(string(s.Address), conn)
+	}
 	index, _ := n.machine.Checksum()
 	var theirs wire.State
 	committed, asked := n.raft.Load().CommitIndex(), time.Now()
 	err = conn.Ask(ctx, wire.OpState, 0, index, &theirs)
-	figures.answered(&peerSeen{theirs.Version, committed - min(committed, theirs.Applied)}, err, time.Since(asked))
+	took := time.Since(asked)
+	figures.answered(&peerSeen{theirs.Version, committed - min(committed, theirs.Applied)}, err, took)
 	if err != nil || n.membership.learnMoves(theirs.KnownMoves) != nil {
 		return false, false, err
 	}
 	n.membership.contacts.heard(peer)
 	n.inbound.responded(serverID(peer.NodeID, peer.Incarnation))
+	n.pacing.measured(serverID(peer.NodeID, peer.Incarnation), theirs.SyncTime, took)
 	n.learnStarved(theirs.Starved)
 	ours, known := n.machine.ChecksumAt(theirs.Index)
 	return ours == theirs.Checksum, known && theirs.Index > 0, nil

@@ -71,8 +71,8 @@ type Config struct {
 	// ElectionTimeout is how long a follower goes without hearing of its
 	// leader before it seeks election, give or take a factor of two: from
 	// MinElectionTimeout to MaxElectionTimeout, 0 is DefaultElectionTimeout.
-	// It must be the same on all nodes, well above a round trip and the time
-	// that the disk takes to sync. It has no part in the safety of leases.
+	// It must be the same on all nodes. While disks or links are slow, a node
+	// extends it to at most ten times this value. It has no part in the safety of leases.
 	ElectionTimeout time.Duration
 	// Proxied says that the nodes' addresses are those of proxies or firewalls
 	// that may refuse a connection while the node behind them works. Without it

@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -35,4 +36,9 @@ func (n *Node) OccupyListings() (release func()) {
 			<-n.listings
 		}
 	}
+}
+
+// ElectionTimeout returns the election timeout that Raft currently uses.
+func (n *Node) ElectionTimeout() time.Duration {
+	return n.raft.Load().ReloadableConfig().ElectionTimeout
 }

@@ -20,6 +20,7 @@ import (
 //   - The voters stand one after the other, in the order of their ids, each only
 //     if nobody leads by then. Two at once would split the votes.
 //   - No node that leads, or follows another leader, is made to stand.
+//   - Neither is one that has voted since. Its candidate may still be waiting for a disk.
 
 const (
 	// refusalPause is the first pause between two dials; each is twice as long.
@@ -35,18 +36,20 @@ const (
 // peerLeft hears that all connections of Raft's from the node at addr have ended.
 func (n *Node) peerLeft(addr string) {
 	id, leads := n.leader()
-	if addr != leads || n.cfg.Proxied {
+	if leads == "" || addr != leads || n.cfg.Proxied {
 		return
 	}
 	select {
 	case <-n.refused: // it was in another election
 	default:
 	}
-	n.background.start(func() { n.succeed(id, addr) })
+	term := n.raft.Load().CurrentTerm()
+	n.background.start(func() { n.succeed(id, addr, term) })
 }
 
-// refusedVote notes that this node has refused a vote.
-func (n *Node) refusedVote() {
+// refusedVote notes that this node has refused a vote in a term.
+func (n *Node) refusedVote(term uint64) {
+	n.refusedTerm.Store(term)
 	select {
 	case n.refused <- struct{}{}:
 	default:
@@ -55,7 +58,7 @@ func (n *Node) refusedVote() {
 
 // succeed stands for election in this node's turn if the leader's process, which
 // was at addr, has ended.
-func (n *Node) succeed(id, addr string) {
+func (n *Node) succeed(id, addr string, term uint64) {
 	turn := n.turnAfter(id)
 	if turn < 0 || n.unreachable() || !n.refuses(addr) {
 		return
@@ -64,6 +67,9 @@ func (n *Node) succeed(id, addr string) {
 	for n.ctx.Err() == nil && !n.guard.Stalled() {
 		_, leads := n.leader()
 		if n.raft.Load().State() != raft.Follower || leads != "" && leads != addr {
+			return
+		}
+		if n.raft.Load().CurrentTerm() > max(term, n.refusedTerm.Load()) {
 			return
 		}
 		if n.transport.Stand(standPatience) {
@@ -93,7 +99,7 @@ func (n *Node) awaitTurn(turn int) {
 	if turn == 0 {
 		return
 	}
-	patience := n.cfg.ElectionTimeout / 4
+	patience := max(n.cfg.ElectionTimeout/4, min(n.timeouts().Slowest.Election(), n.cfg.longestElection()))
 	select {
 	case <-time.After(time.Duration(turn) * patience):
 	case <-n.refused:

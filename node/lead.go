@@ -65,7 +65,7 @@ func (n *Node) lead(ctx context.Context, r *raft.Raft) {
 	n.log.Info("leading", "term", r.CurrentTerm())
 	s.Run(ctx)
 	if s.Established() {
-		n.fresh.led(n.cfg.Clock.Now() - n.cfg.ElectionTimeout)
+		n.fresh.led(n.cfg.Clock.Now() - n.timeouts().Election)
 	}
 	n.sequencer.Store(nil)
 	n.machine.Lead(false)
@@ -90,6 +90,7 @@ func (n *Node) watchLeadership(ctx context.Context, r *raft.Raft) {
 		}
 		if s := n.sequencer.Load(); s != nil && s.Established() && !n.guard.Stalled() {
 			n.service.note()
+			n.pacing.goodTerm.Store(r.CurrentTerm())
 		}
 	}
 }
@@ -128,7 +129,7 @@ func (n *Node) watchLeader(r *raft.Raft) {
 // still wait for it.
 func (n *Node) retire(addr string) {
 	n.background.start(func() {
-		pause(n.ctx, n.cfg.ElectionTimeout)
+		pause(n.ctx, n.timeouts().Contact)
 		if _, leads := n.leader(); leads != addr {
 			n.conns.Drop(addr)
 		}

@@ -78,6 +78,7 @@ type Node struct {
 	renewing atomic.Bool // a snapshot is being taken for a follower
 	fresh    freshness
 	inbound  inbound
+	pacing   pacing
 	service  serviceTime
 	refused  chan struct{} // has one if this node refused a vote since the leader left
 	changing storage.Turn  // taken by whoever changes the identity
@@ -85,6 +86,8 @@ type Node struct {
 	returned chan struct{} // closed once Open has started all that it starts
 	closing  atomic.Bool   // it is being torn down
 	closed   chan struct{} // closed once everything has stopped
+
+	refusedTerm atomic.Uint64 // the latest term in which this node refused a vote
 
 	starvation starvation
 
@@ -122,6 +125,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 		reads:    make(chan struct{}, mostReads),
 		listings: make(chan struct{}, mostListings),
 		quota:    quota.New(cfg.MaxKeys),
+		pacing:   pacing{peers: make(map[raft.ServerID]peerDelays)},
 		changing: storage.NewTurn(),
 		service:  serviceTime{outageAfter: outageAfter(cfg.ElectionTimeout)},
 	}
@@ -161,7 +165,7 @@ func (n *Node) open(ctx context.Context) error {
 			return r != nil && r.State() == raft.Leader && n.voters() > 1
 		},
 		FailAfter:  n.cfg.DiskTimeout,
-		StallAfter: 2 * n.cfg.ElectionTimeout,
+		StallAfter: n.timeouts().Stall,
 		Logger:     n.logWithDelay(),
 	})
 	if err := n.check(ctx); err != nil {

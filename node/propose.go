@@ -108,8 +108,9 @@ func (p *proposer) taken() {
 // watchTransfer notes that Raft refuses entries because of a transfer.
 func (p *proposer) watchTransfer() {
 	now := time.Since(p.node.started) + 1
-	if p.refusals.note(now) > transferPatience {
-		p.node.fail(fmt.Errorf("this leader has refused all entries for %v because of a stuck transfer of leadership: restart the node", transferPatience))
+	patience := max(transferPatience, p.node.cfg.longestElection()*5/2) // a transfer can take two timeouts
+	if p.refusals.note(now) > patience {
+		p.node.fail(fmt.Errorf("this leader has refused all entries for %v because of a stuck transfer of leadership: restart the node", patience))
 	}
 }
 

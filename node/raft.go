@@ -73,6 +73,7 @@ func (n *Node) participate(ctx context.Context) error {
 	n.background.start(func() { n.follow(n.ctx, r) })
 	n.background.start(func() { n.watchLeader(r) })
 	n.background.start(func() { n.boundLog(r) })
+	n.background.start(func() { n.adaptTimeouts(r) })
 	n.background.start(n.watchReach)
 	n.background.start(n.learnAges)
 	n.background.start(n.compareStates)

@@ -113,7 +113,7 @@ func (n *Node) watchReach() {
 		case unreachable && !warned:
 			n.log.Warn("most voters cannot connect to this node, although it connects to them: check its firewall, proxy and advertised address", "addr", n.Addr())
 		case !unreachable && warned:
-			n.log.Info("this node is no longer known to be unreachable")
+			n.log.Info("cleared the unreachable state")
 		}
 		warned = unreachable
 		if unreachable && n.leads() {
@@ -131,7 +131,7 @@ func (n *Node) giveWay() {
 	}
 	id, _ := splitServerID(heir)
 	n.log.Warn("transferring the leadership because most voters cannot connect to this node", "to", id)
-	ctx, cancel := context.WithTimeout(n.ctx, heirPatience+transferTimeouts*n.cfg.ElectionTimeout)
+	ctx, cancel := context.WithTimeout(n.ctx, heirPatience+transferTimeouts*n.timeouts().Election)
 	defer cancel()
 	// The new leader cannot reach this node either, so its loss of the leadership is all that it sees.
 	if err := n.transfer(ctx, id, 0); err != nil && n.leads() {
@@ -145,7 +145,7 @@ func (n *Node) giveWay() {
 func (n *Node) connectedVoter() raft.ServerID {
 	var current []raft.Server
 	for _, s := range n.latest().Servers {
-		if s.Suffrage == raft.Voter && time.Since(n.transport.Current(s.ID)) < n.cfg.ElectionTimeout {
+		if s.Suffrage == raft.Voter && time.Since(n.transport.Current(s.ID)) < n.timeouts().Election {
 			current = append(current, s)
 		}
 	}
@@ -169,7 +169,7 @@ func (n *Node) connectedVoter() raft.ServerID {
 
 // askReach asks each server whether it has recently reached each other one.
 func (n *Node) askReach(servers []raft.Server) [][]bool {
-	ctx, cancel := context.WithTimeout(n.ctx, n.cfg.raftTimeout())
+	ctx, cancel := context.WithTimeout(n.ctx, max(n.cfg.raftTimeout(), n.timeouts().Election))
 	defer cancel()
 	reaches := make([][]bool, len(servers))
 	var asked sync.WaitGroup

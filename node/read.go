@@ -141,6 +141,7 @@ func (n *Node) heard(term, commit uint64) {
 		return // not started yet, or a leader that was deposed
 	}
 	n.service.note()
+	n.pacing.goodTerm.Store(term)
 	n.fresh.hear(n.cfg.Clock.Now(), commit, n.machine.Applied())
 }
 

@@ -116,12 +116,16 @@ func (n *Node) serveConn(conn net.Conn, peer wire.Hello) {
 // openTransport starts Raft's side of the port.
 func (n *Node) openTransport() *port.Transport {
 	return n.port.NewTransport(port.TransportConfig{
-		Timeout:   n.cfg.raftTimeout(),
-		Find:      n.membership.find,
-		Cleared:   n.membership.cleared,
-		CheckPeer: n.membership.checkStream,
-		Withhold:  n.withholds,
-		AnyVoter:  n.anyVoter,
+		Timeout:        n.cfg.raftTimeout(),
+		TimeoutFor:     n.requestTimeout,
+		Excuses:        n.excuses,
+		ExcuseInterval: n.cfg.ElectionTimeout / 4,
+		Terms:          n.guard,
+		Find:           n.membership.find,
+		Cleared:        n.membership.cleared,
+		CheckPeer:      n.membership.checkStream,
+		Withhold:       n.withholds,
+		AnyVoter:       n.anyVoter,
 		Needs: func(server raft.ServerID, term uint64) bool {
 			r := n.raft.Load()
 			return r != nil && r.State() == raft.Leader && r.CurrentTerm() == term && n.isMember(server)

@@ -14,8 +14,8 @@ import (
 
 // Transfer hands leadership to the voter with that id, or to any if id is
 // empty. It blocks until the node that led knows that this voter leads, or ctx
-// ends. A voter that is down or lacks entries is waited for, 3 s at most. If another
-// one leads instead, the error is an [*tenure.UnavailableError] that names it. If the
+// ends. A voter that is down or lacks entries is waited for, 3 s at most, or one election
+// timeout if that is longer. If another one leads instead, the error is an [*tenure.UnavailableError] that names it. If the
 // voter leads already, it is enough that a log entry confirms it.
 func (n *Node) Transfer(ctx context.Context, id string) error { return n.transfer(ctx, id, 1) }
 
@@ -50,7 +50,7 @@ func (n *Node) transfer(ctx context.Context, id string, hops int) error {
 // since a moment that it is there and lacks no entry. Raft would begin a transfer to one
 // that is gone, too, and the second of them would never end: hashicorp/raft#696.
 func (n *Node) awaitHeir(ctx context.Context, c raft.Configuration, id string, since time.Time) (raft.Server, error) {
-	ctx, cancel := context.WithTimeout(ctx, heirPatience)
+	ctx, cancel := context.WithTimeout(ctx, max(heirPatience, n.timeouts().Election))
 	defer cancel()
 	for {
 		heir, current := n.heir(c, id)
@@ -92,7 +92,7 @@ const transferTimeouts = 3
 // loop stands in a broken disk, whoever waits for it is left behind, and it calls
 // any loss of leadership a success.
 func (n *Node) awaitTransfer(ctx context.Context, want string) error {
-	patience := transferTimeouts * n.cfg.ElectionTimeout
+	patience := transferTimeouts * n.timeouts().Election
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	for {

@@ -124,6 +124,8 @@ type State struct {
 	KnownMoves moves.Latest `json:",omitempty"`
 	// Starved lists the owners whose lifelines have recently led to the node.
 	Starved []string `json:",omitempty"`
+	// SyncTime is how long one sync of the node's disk currently takes. Releases before 0.6.0 omit it.
+	SyncTime time.Duration `json:",omitempty"`
 }
 
 // maxMessage is how many bytes a message in JSON may have. Few bytes can stand

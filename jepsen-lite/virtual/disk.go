@@ -218,6 +218,7 @@ type diskStable struct {
 // Set implements raft.StableStore.
 func (s diskStable) Set(key, value []byte) error {
 	s.use.disk.noteValue(key)
+	s.use.wait(s.use.disk.diskFaults().delay) // bolt syncs twice, and the first sync changes no value
 	return s.use.write(func() error { return s.StableStore.Set(key, value) })
 }
 

@@ -55,6 +55,7 @@ func (t *Transport) pass(rpc raft.RPC) {
 	answer := make(chan raft.RPCResponse, 1)
 	on := raft.RPC{Command: rpc.Command, Reader: t.watched(rpc), RespChan: answer}
 	to := t.checked
+	durable := make(chan raft.RPCResponse, 1)
 	late := time.NewTicker(t.config.Timeout)
 	defer late.Stop()
 	for {
@@ -62,10 +63,12 @@ func (t *Transport) pass(rpc raft.RPC) {
 		case to <- on:
 			to = nil
 		case resp := <-answer:
-			rpc.RespChan <- resp // has room for the only one
 			if vote, ok := resp.Response.(*raft.RequestVoteResponse); ok && !vote.Granted && t.config.Refused != nil {
-				t.config.Refused()
+				t.config.Refused(vote.Term)
 			}
+			t.afterTermStored(resp, durable)
+		case resp := <-durable:
+			rpc.RespChan <- resp // has room for the only one
 			return
 		case <-late.C:
 			t.turnAway()
@@ -73,6 +76,21 @@ func (t *Transport) pass(rpc raft.RPC) {
 			return
 		}
 	}
+}
+
+// afterTermStored delivers a response once Raft's term is on the disk. It does not block.
+func (t *Transport) afterTermStored(resp raft.RPCResponse, to chan<- raft.RPCResponse) {
+	if t.config.Terms == nil || !t.config.Terms.TermPending() {
+		to <- resp
+		return
+	}
+	go func() { // Close must not wait for a hung disk
+		if err := t.config.Terms.StoreTerm(); err != nil {
+			to <- raft.RPCResponse{Error: err}
+			return
+		}
+		to <- resp
+	}()
 }
 
 var errBusy = errors.New("this node has been busy with another request for too long")

@@ -77,17 +77,26 @@ func (e *dialError) Unwrap() error { return e.error }
 // answers. Each has an equal part of the time: at an old one there may be nobody
 // who could refuse.
 func (s *streams) Dial(server raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
+	return s.connect(raft.ServerID(server), timeout+s.extraTime(raft.ServerID(server)))
+}
+
+// extraTime returns what must be added to Raft's fixed timeout for a server.
+func (s *streams) extraTime(server raft.ServerID) time.Duration {
+	return s.config.TimeoutFor(server) - s.config.Timeout
+}
+
+func (s *streams) connect(server raft.ServerID, timeout time.Duration) (net.Conn, error) {
 	if err := s.awaitCleared(); err != nil {
 		return nil, &dialError{err}
 	}
-	id, incarnation, addrs := s.config.Find(raft.ServerID(server))
+	id, incarnation, addrs := s.config.Find(server)
 	err := fmt.Errorf("no address of %s is known", server)
 	for _, addr := range addrs {
 		ctx, cancel := context.WithTimeout(s.ctx, timeout/time.Duration(len(addrs)))
 		c, failed := s.dial(ctx, addr, id, incarnation)
 		cancel()
 		if failed == nil {
-			return &stream{conn: c}, nil
+			return &stream{conn: c, extraTime: func() time.Duration { return s.extraTime(server) }}, nil
 		}
 		err = failed
 	}
@@ -103,12 +112,16 @@ const perTimeout = 64 << 10
 // renewals the same, and over a slow link a follower would never catch up.
 type stream struct {
 	*conn
-	timeout  time.Duration
-	deadline time.Time
+	extraTime func() time.Duration
+	timeout   time.Duration
+	deadline  time.Time
 }
 
 // SetDeadline is net.Conn's. It begins a request.
 func (s *stream) SetDeadline(t time.Time) error {
+	if !t.IsZero() {
+		t = t.Add(s.extraTime())
+	}
 	s.timeout, s.deadline = time.Until(t), t
 	return s.conn.SetDeadline(t)
 }

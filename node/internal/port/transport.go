@@ -23,6 +23,16 @@ type TransportConfig struct {
 	// Timeout is how long a request to a peer may take; a snapshot may take so
 	// long for each 256 KiB. 0 is one second.
 	Timeout time.Duration
+	// TimeoutFor, if not nil, returns the timeout that currently replaces Timeout for a
+	// server. It must not block.
+	TimeoutFor func(server raft.ServerID) time.Duration
+	// Excuses, if not nil, reports whether a leader still counts a follower that has not
+	// responded for the given time. It is called once per ExcuseInterval while a heartbeat
+	// is in flight, and must not block.
+	Excuses        func(silence time.Duration) bool
+	ExcuseInterval time.Duration
+	// Terms, if not nil, is a stable store that delays the write of a new term.
+	Terms TermStore
 	// Find says which node and incarnation a server of Raft's configuration is,
 	// and at which addresses it may be, the likeliest first. Whoever else answers
 	// there is refused. It must not block.
@@ -69,7 +79,7 @@ type TransportConfig struct {
 	Left func(addr string)
 	// Refused is called, if it is not nil, when this node has refused a candidate
 	// its vote. It must not block.
-	Refused func()
+	Refused func(term uint64)
 	// OtherCluster is called, if it is not nil, with whoever answered at the address
 	// of a member and belongs to another cluster.
 	OtherCluster func(peer wire.Hello)
@@ -92,8 +102,20 @@ type TransportConfig struct {
 	Logger           hclog.Logger // nil is nowhere
 }
 
+// A TermStore writes Raft's current term on demand. The transport sends no response and no
+// vote request before that.
+type TermStore interface {
+	// TermPending reports whether the term may not be on the disk yet. It must not block.
+	TermPending() bool
+	// StoreTerm blocks until the term is on the disk.
+	StoreTerm() error
+}
+
 func (c TransportConfig) withDefaults() TransportConfig {
 	c.Timeout = cmp.Or(c.Timeout, time.Second)
+	if c.TimeoutFor == nil {
+		c.TimeoutFor = func(raft.ServerID) time.Duration { return c.Timeout }
+	}
 	c.SnapshotPatience = cmp.Or(c.SnapshotPatience, 5*time.Second)
 	c.Logger = cmp.Or(c.Logger, hclog.NewNullLogger())
 	return c
@@ -123,6 +145,8 @@ type Transport struct {
 	running sync.WaitGroup
 	current sync.Map // see Current: a time.Time by raft.ServerID
 	yields  yielding
+
+	unanswered sync.Map // the latest *beat by raft.ServerID, unless the server has responded to it
 }
 
 // MaxPool is how many idle connections are kept for each peer: one for
@@ -204,11 +228,7 @@ func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, r
 		return ErrSilenced
 	}
 	if isHeartbeat(req) {
-		err := t.NetworkTransport.AppendEntries(id, target, req, resp)
-		if err == nil && t.config.Responded != nil {
-			t.config.Responded(id)
-		}
-		return err
+		return t.heartbeat(id, target, req, resp)
 	}
 	if hasUncommittedRemoval(req, id) || t.config.Withhold != nil && t.config.Withhold(id) {
 		return errWithheld
@@ -283,8 +303,13 @@ func (t *Transport) RequestVote(id raft.ServerID, target raft.ServerAddress, req
 	if t.config.Silenced() {
 		return ErrSilenced
 	}
+	if t.config.Terms != nil {
+		if err := t.config.Terms.StoreTerm(); err != nil {
+			return err
+		}
+	}
 	t.yields.reset()
-	return t.again(func() error { return t.NetworkTransport.RequestVote(id, target, req, resp) })
+	return t.again(id, func() error { return t.NetworkTransport.RequestVote(id, target, req, resp) })
 }
 
 // RequestPreVote is raft.WithPreVote's.
@@ -292,7 +317,7 @@ func (t *Transport) RequestPreVote(id raft.ServerID, target raft.ServerAddress, 
 	if t.config.Silenced() {
 		return ErrSilenced
 	}
-	err := t.again(func() error { return t.NetworkTransport.RequestPreVote(id, target, req, resp) })
+	err := t.again(id, func() error { return t.NetworkTransport.RequestPreVote(id, target, req, resp) })
 	if err == nil && t.config.Unreachable != nil && t.config.Unreachable() {
 		resp.Granted = t.yields.counts(id, resp.Granted)
 	}
@@ -303,12 +328,12 @@ func (t *Transport) RequestPreVote(id raft.ServerID, target raft.ServerAddress, 
 // Those for votes lie idle from election to election, and if the peer was
 // restarted meanwhile all of them are broken; without another try the election
 // would be lost to that. Asking twice for a vote is asking once.
-func (t *Transport) again(send func() error) error {
+func (t *Transport) again(peer raft.ServerID, send func() error) error {
 	started := time.Now()
 	var undialled *dialError
 	for range MaxPool {
 		err := send()
-		if err == nil || errors.As(err, &undialled) || time.Since(started) > t.config.Timeout/4 {
+		if err == nil || errors.As(err, &undialled) || time.Since(started) > t.config.TimeoutFor(peer)/4 {
 			return err
 		}
 	}
@@ -352,4 +377,13 @@ func (t *Transport) Stand(patience time.Duration) bool {
 	case <-t.stop:
 	}
 	return false
+}
+
+// Greet opens a stream to a server and closes it again. A node that has lost the server's data
+// learns from the hello that its cluster still exists.
+func (t *Transport) Greet(server raft.ServerID) {
+	stream, err := t.streams.connect(server, t.config.Timeout)
+	if err == nil {
+		_ = stream.Close()
+	}
 }

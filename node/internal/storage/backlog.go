@@ -104,7 +104,7 @@ func (b *backlog) drain() error { return b.await(b.last(), nil) }
 // index. It returns an error if the disk can't store them, or takes so long that
 // somebody else should lead.
 func (g *Guarded) AwaitStored(index uint64) error {
-	timer := time.NewTimer(g.cfg.StallAfter)
+	timer := time.NewTimer(g.stallAfter())
 	defer timer.Stop()
 	if err := g.backlog.await(index, timer.C); err != nil {
 		return fmt.Errorf("entry %d is not on this node's own disk: %w", index, err)

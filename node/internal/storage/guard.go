@@ -62,7 +62,11 @@ type Guarded struct {
 	failure   atomic.Pointer[FailedError]
 	truncated atomic.Bool // entries were deleted at the end and none stored since
 
-	stable Turn // of the writers of stable values
+	stable      Turn          // of the writers of stable values
+	pendingTerm atomic.Uint64 // Raft's current term until it is on the disk, and then 0
+
+	speed      speed
+	stallLimit atomic.Int64 // a time.Duration
 
 	shortages atomic.Uint64 // calls for snapshots that failed by one
 
@@ -90,7 +94,6 @@ func (t Turn) Unlock() { <-t }
 // caller closes the guard, which closes inner.
 func Guard(inner Stores, cfg GuardConfig) *Guarded {
 	inner.Name = cmp.Or(inner.Name, "the node's storage")
-	cfg.StallAfter = cmp.Or(cfg.StallAfter, DefaultStallAfter)
 	cfg.Logger = cmp.Or(cfg.Logger, hclog.NewNullLogger())
 	g := &Guarded{
 		inner:  inner,
@@ -100,6 +103,7 @@ func Guard(inner Stores, cfg GuardConfig) *Guarded {
 		stable: NewTurn(),
 		hidden: make(map[string]struct{}),
 	}
+	g.SetStallAfter(cmp.Or(cfg.StallAfter, DefaultStallAfter))
 	g.backlog = &backlog{log: guardedLog{g}, changed: make(chan struct{})}
 	return g
 }
@@ -109,7 +113,7 @@ func Guard(inner Stores, cfg GuardConfig) *Guarded {
 // Snapshot calls return their errors, which Raft handles, except for Open.
 func (g *Guarded) ForRaft() Stores {
 	s := g.ForNode()
-	s.Log, s.Stable, s.Snapshots = raftLog{guardedLog{g}}, raftStable{guardedStable{g}}, raftSnapshots{guardedSnapshots{g}}
+	s.Log, s.Stable, s.Snapshots = raftLog{guardedLog{g}}, &raftStable{stable: guardedStable{g}}, raftSnapshots{guardedSnapshots{g}}
 	return s
 }
 
@@ -146,7 +150,7 @@ func (g *Guarded) Stalled() bool {
 func (g *Guarded) watched(op string, f func() error) error {
 	return g.call(op, func() error {
 		began := time.Now()
-		late := time.AfterFunc(g.cfg.StallAfter, func() {
+		late := time.AfterFunc(g.stallAfter(), func() {
 			if g.stalls.Add(1) == 1 {
 				g.cfg.Logger.Warn("disk stalled or file descriptors exhausted; node is paused", "operation", op)
 			}

@@ -65,11 +65,15 @@ func (l guardedLog) StoreLogs(logs []*raft.Log) error {
 
 // store stores entries that were checked.
 func (l guardedLog) store(logs []*raft.Log) error {
+	if err := l.g.StoreTerm(); err != nil {
+		return err
+	}
 	began, received := time.Now(), l.g.cfg.Clock.Now()
 	err := l.g.watched("storing entries", func() error {
 		if err := l.g.checkFits(logs[0].Index); err != nil {
 			return err
 		}
+		defer l.g.speed.measure(logSyncs)()
 		l.g.stored.note(logs, received)
 		return l.g.inner.Log.StoreLogs(logs)
 	})
@@ -83,6 +87,9 @@ func (l guardedLog) store(logs []*raft.Log) error {
 
 // DeleteRange deletes the entries from min to max, at either end of the log.
 func (l guardedLog) DeleteRange(min, max uint64) error {
+	if err := l.g.StoreTerm(); err != nil {
+		return err
+	}
 	return l.g.watched("deleting entries", func() error {
 		return l.g.deleteEntries(min, max)
 	})

@@ -175,13 +175,7 @@ func TestKilledInTheMiddleOfAVote(t *testing.T) {
 		if !ask(before+1, last) {
 			t.Fatal("a first vote is refused")
 		}
-		writes := 0 // of the new term, the vote's term, its candidate
-		voter.faults.on("Set", func() error {
-			if writes++; writes == 3 {
-				return syscall.EIO
-			}
-			return nil
-		})
+		voter.faults.on("Set", func() error { return syscall.EIO })
 		if ask(before+2, last) {
 			t.Error("a vote that was not stored is granted")
 		}

@@ -51,6 +51,9 @@ func (g *Guarded) snapshotCall(op string, f func() error) error {
 // Create begins a snapshot.
 func (s guardedSnapshots) Create(version raft.SnapshotVersion, index, term uint64, configuration raft.Configuration,
 	configurationIndex uint64, trans raft.Transport) (raft.SnapshotSink, error) {
+	if err := s.g.StoreTerm(); err != nil {
+		return nil, err
+	}
 	var sink raft.SnapshotSink
 	err := s.g.snapshotCall("creating a snapshot", func() (err error) {
 		sink, err = s.g.inner.Snapshots.Create(version, index, term, configuration, configurationIndex, trans)

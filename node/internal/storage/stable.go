@@ -16,12 +16,12 @@ type guardedStable struct{ g *Guarded }
 
 // Set stores a value.
 func (s guardedStable) Set(key, value []byte) error {
-	return s.set(key, append([]byte{kindBytes}, value...))
+	return s.g.storeValues(map[string][]byte{string(key): bytesValue(value)})
 }
 
 // SetUint64 stores a number. It is not read by Get, nor a value by GetUint64.
 func (s guardedStable) SetUint64(key []byte, n uint64) error {
-	return s.set(key, binary.BigEndian.AppendUint64([]byte{kindNumber}, n))
+	return s.g.storeValues(map[string][]byte{string(key): numberValue(n)})
 }
 
 // Get returns a value, or an error with the text "not found".
@@ -42,20 +42,29 @@ func (s guardedStable) GetUint64(key []byte) (uint64, error) {
 	return binary.BigEndian.Uint64(value), nil
 }
 
-func (s guardedStable) set(key, value []byte) error {
-	return s.g.watched("storing a stable value", func() error {
+// storeValues writes the changes together with Raft's pending term.
+func (g *Guarded) storeValues(changes map[string][]byte) error {
+	return g.watched("storing a stable value", func() error {
 		// One at a time: each writes what the one before left, and its own.
-		s.g.stable.Lock()
-		defer s.g.stable.Unlock()
-		values, err := s.g.readValues()
+		g.stable.Lock()
+		defer g.stable.Unlock()
+		values, err := g.readValues()
 		if err != nil {
 			return err
 		}
-		values[string(key)] = value
-		if string(key) == keyLastVoteTerm {
-			delete(values, keyLastVoteCand)
+		maps.Copy(values, changes)
+		term := g.pendingTerm.Load()
+		if term != 0 {
+			values[string(keyCurrentTerm)] = numberValue(term)
+		} else if len(changes) == 0 {
+			return nil // the previous writer has stored the term
 		}
-		return s.g.inner.Stable.Set(keyValues, encodeValues(values))
+		defer g.speed.measure(stableSyncs)()
+		if err := g.inner.Stable.Set(keyValues, encodeValues(values)); err != nil {
+			return err
+		}
+		g.pendingTerm.CompareAndSwap(term, 0)
+		return nil
 	})
 }
 
@@ -96,49 +105,10 @@ func (g *Guarded) readValues() (map[string][]byte, error) {
 	return values, nil
 }
 
-// raftStable is the guarded stable store as Raft uses it. A term is stored before
-// anything is done in it; so no entry of an older one is on its way to the disk
-// any more then.
-type raftStable struct{ stable guardedStable }
-
-func (s raftStable) Set(key, value []byte) error {
-	err := s.stable.g.backlog.drain()
-	if err == nil {
-		err = s.stable.Set(key, value)
-	}
-	return exitIfDown(err)
-}
-
-func (s raftStable) SetUint64(key []byte, n uint64) error {
-	err := s.stable.g.backlog.drain()
-	if err == nil {
-		err = s.stable.SetUint64(key, n)
-	}
-	return exitIfDown(err)
-}
-
-func (s raftStable) Get(key []byte) ([]byte, error) {
-	value, err := s.stable.Get(key)
-	return value, exitIfDown(err)
-}
-
-func (s raftStable) GetUint64(key []byte) (uint64, error) {
-	n, err := s.stable.GetUint64(key)
-	return n, exitIfDown(err)
-}
-
 // The stable values are kept as one, under one key and one checksum. Each under
 // its own key could be lost without a trace, by a flipped bit in the key, and a
 // vote that is lost is a vote that can be cast again.
 var keyValues = []byte("tenure")
-
-// Raft stores a vote in two calls, the term and then the candidate. The first takes the
-// candidate of an earlier vote away: a process that is killed in between would else have
-// voted for that one, who gets the vote again without a look at its log.
-const (
-	keyLastVoteTerm = "LastVoteTerm"
-	keyLastVoteCand = "LastVoteCand"
-)
 
 // valuesVersion starts the encoding.
 const valuesVersion = 1
