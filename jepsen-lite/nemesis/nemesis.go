@@ -30,6 +30,11 @@ type Arena interface {
 	Await(ctx context.Context, f *plan.Fault, host string) Take
 }
 
+// A recovering arena checks the cluster after each fault, which counts as active until then.
+type recovering interface {
+	ExpectRecovery(healed *plan.Fault)
+}
+
 // Links are what passes between hosts.
 type Links interface {
 	// Strike takes a fault of what passes from one host to another, as Take
@@ -75,6 +80,9 @@ func (n *Nemesis) Strike(ctx context.Context) error {
 			}
 			defer active.remove(f)
 			err := n.fault(ctx, f, over)
+			if arena, ok := n.Arena.(recovering); ok && err == nil {
+				arena.ExpectRecovery(f)
+			}
 			if err != nil && ctx.Err() == nil { // else it went wrong only because everything ends
 				failing.Do(func() { failure = fmt.Errorf("%s at %v: %w", f.Kind, f.At, err) })
 				cancel()

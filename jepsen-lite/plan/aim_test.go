@@ -77,7 +77,7 @@ func TestEditedPlansGetUsefulErrors(t *testing.T) {
 		{`["store"]`, `["r2"]`, `invalid relays "r2"`},
 		{"r1>store", "r1>cache", "invalid faults[0].targets"},
 		{`"version": 2`, `"version": 1`, "invalid version 1: must be 2"},
-		{`"version": 2`, `"version": 4`, "invalid version 4: must be from 1 to 3"},
+		{`"version": 2`, `"version": 5`, "invalid version 5: must be from 1 to 4"},
 		{`["crash"]`, `["lost-session"]`, "invalid version 2: must be 3 in a plan with lost-session"},
 		{`"replicas": 3`, `"replicas": 1`, "must be at least 2"},
 	} {

@@ -69,6 +69,13 @@ func Draw(seed uint64, o Options) *Plan {
 		return p
 	}
 	d.swarm(o.Kinds, KindsOf(p.Arena))
+	if len(o.Kinds) == 0 && len(o.Workload) == 0 && p.Arena == Virtual && seed%conditionsEvery == conditionsEvery-1 {
+		p.Kinds = append(p.Kinds, SlowDisks, SlowLinks)
+	}
+	if slices.ContainsFunc(p.Kinds, isCondition) {
+		d.underConditions()
+		return p
+	}
 	if d.onlyUnreachable(len(o.Kinds) > 0) {
 		return p
 	}

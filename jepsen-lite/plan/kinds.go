@@ -56,6 +56,8 @@ const (
 	NoInbound      = "no-inbound"      // no host can connect to the node, whose own connections still work
 	Unreachable    = "unreachable"     // the replicas renew their leases, but no other replica reaches their HTTP port
 	AddressReused  = "address-reused"  // the replicas are killed, and an unrelated web server takes their HTTP address
+	SlowDisks      = "slow-disks"      // every node's disk is slow for the whole run; see [Conditions]
+	SlowLinks      = "slow-links"      // every link between nodes is slow for the whole run; see [Conditions]
 )
 
 // Names of targets that are hosts by another name when the fault strikes.
@@ -68,7 +70,9 @@ const (
 // take and heal them.
 type kind struct {
 	name      string
+	version   int // the first plan format that has it; 0 for all formats
 	arenas    []string
+	lasting   bool          // it is one of a plan's Conditions, and is never in its Faults
 	shortest  time.Duration // that a fault must stand to mean anything
 	links     bool          // the targets are links
 	nodes     bool          // the targets may be nodes
@@ -143,8 +147,10 @@ var kinds = []kind{
 	{name: MissedChange, arenas: onlyVirtual, alone: true, exclusive: true, shortest: 5 * time.Second, nodes: true, draw: (*drawing).node},
 	{name: Unreachable, arenas: withNodes, forwards: true, shortest: 3 * time.Second, replicas: true, draw: (*drawing).replica},
 	{name: AddressReused, arenas: withNodes, forwards: true, shortest: time.Second, replicas: true, draw: (*drawing).replica},
-	{name: NoInbound, arenas: onlyVirtual, alone: true, exclusive: true, shortest: 6 * time.Second, nodes: true, draw: (*drawing).leaderOrNode},
+	{name: NoInbound, version: 3, arenas: onlyVirtual, alone: true, exclusive: true, shortest: 6 * time.Second, nodes: true, draw: (*drawing).leaderOrNode},
 	{name: DiskFull, arenas: onlyVirtual, optIn: true, shortest: 200 * time.Millisecond, nodes: true, downs: true, draw: (*drawing).majority},
+	{name: SlowDisks, version: 4, arenas: onlyVirtual, optIn: true, lasting: true},
+	{name: SlowLinks, version: 4, arenas: onlyVirtual, optIn: true, lasting: true},
 }
 
 // Kinds returns the names of all kinds of faults.
@@ -198,10 +204,11 @@ func (f *Fault) OfLinks() bool {
 
 // Conflict reports whether two faults must not be active together: one checks a
 // guarantee that needs an otherwise healthy cluster, and the other disturbs it.
+// Under [Conditions], any two faults conflict.
 func (p *Plan) Conflict(a, b *Fault) bool {
 	ka, _ := kindOf(a.Kind)
 	kb, _ := kindOf(b.Kind)
-	return ka.exclusive && p.disturbs(kb, b) || kb.exclusive && p.disturbs(ka, a)
+	return p.Conditions.Any() || ka.exclusive && p.disturbs(kb, b) || kb.exclusive && p.disturbs(ka, a)
 }
 
 // disturbs reports whether a fault affects nodes or links.

@@ -10,7 +10,8 @@ import (
 )
 
 // Version is the version of the format. A plan with aimed scenarios or relays has version 2,
-// and one with [LostResponse], [LostSession] or [NoInbound] has version 3.
+// one with [LostResponse], [LostSession] or [NoInbound] has version 3, and one with [Conditions]
+// has version 4.
 const Version = 1
 
 // A Plan is what is to happen in a run.
@@ -40,6 +41,8 @@ type Plan struct {
 	Aimed     []string       `json:"aimed,omitempty"`     // scenarios such as [LateWrite], which run in turn before Faults
 	Faults    []Fault        `json:"faults"`              // by the instant at which they strike
 	Coverage  map[string]int `json:"coverage,omitempty"`  // what the run must have had to mean anything
+
+	Conditions Conditions `json:"conditions,omitzero"`
 }
 
 // A Fault is one fault, from when it is taken to when it is healed.

@@ -45,6 +45,10 @@ func TestDrawn(t *testing.T) {
 			for _, f := range p.Faults {
 				existed[f.Kind]++
 			}
+			if p.Conditions.Sync > 0 && p.Conditions.RoundTrip > 0 {
+				existed[plan.SlowDisks]++
+				existed[plan.SlowLinks]++
+			}
 			if p.Timed() {
 				timed++
 			}

@@ -19,7 +19,7 @@ const (
 // overdue returns how long after its TTL a dead holder's key may be held; 0 if
 // faults can hold it up for longer.
 func (p *Plan) overdue() time.Duration {
-	if p.Arena == Fleet || p.Election > slowestElection {
+	if p.Arena == Fleet || p.Election > slowestElection || p.Conditions.Any() {
 		return 0
 	}
 	most := mostOverdue

@@ -73,6 +73,9 @@ func (p *Plan) Validate() error {
 	if err := validateFaults("faults", p, func(k kind) bool { return slices.Contains(p.Kinds, k.name) }, p.Kinds); err != nil {
 		return err
 	}
+	if err := p.validateConditions(); err != nil {
+		return err
+	}
 	can := func(k kind) bool { return k.bootstrap && slices.Contains(k.arenas, p.Arena) && p.Arena != Fleet }
 	bootstrap := p.Bootstrapping()
 	bootstrap.Safety = MaxBootstrap
@@ -175,6 +178,8 @@ func (p *Plan) validateFault(which string, i int, can func(kind) bool, kinds []s
 		k.shortest = 50 * time.Millisecond // the first release generated kills this short
 	}
 	switch {
+	case k.lasting:
+		return invalid(field("kind"), f.Kind, "a fault that is healed: set this one in \"conditions\"")
 	case known && !can(k) && strings.HasPrefix(which, "faults") && slices.Contains(k.arenas, p.Arena):
 		return invalid(field("kind"), f.Kind, "one of %q: add it to \"kinds\"", kinds)
 	case !known || !can(k):

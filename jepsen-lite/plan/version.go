@@ -2,34 +2,39 @@ package plan
 
 import "slices"
 
-// newestVersion is the newest plan format. Only a plan that needs it has it, so that earlier
-// releases can run the other plans.
-const newestVersion = 3
+// newestVersion is the newest plan format. A plan has the oldest version that fits it, so that
+// earlier releases can run it.
+const newestVersion = 4
 
-// newestName returns a scenario or fault kind of the plan that needs newestVersion, or "".
-func (p *Plan) newestName() string {
-	for _, name := range []string{LostResponse, LostSession, NoInbound} {
-		if slices.Contains(p.Aimed, name) || slices.Contains(p.Kinds, name) {
-			return name
+// scenarioVersions has the scenarios that need a later version than aimedVersion.
+var scenarioVersions = map[string]int{LostResponse: 3, LostSession: 3}
+
+// neededVersion returns the highest version that a scenario or fault kind of the plan needs,
+// and its name.
+func (p *Plan) neededVersion() (version int, neededBy string) {
+	for _, name := range slices.Concat(p.Aimed, p.Kinds) {
+		k, _ := kindOf(name)
+		if needed := max(k.version, scenarioVersions[name]); needed > version {
+			version = needed
+			neededBy = name
 		}
 	}
-	return ""
+	return version, neededBy
 }
 
 func (p *Plan) raiseVersion() {
-	if p.newestName() != "" {
-		p.Version = newestVersion
-	}
+	needed, _ := p.neededVersion()
+	p.Version = max(p.Version, needed)
 }
 
 func (p *Plan) validateVersion() error {
-	switch name := p.newestName(); {
+	switch needed, name := p.neededVersion(); {
 	case p.Version < Version || p.Version > newestVersion:
 		return invalid("version", p.Version, "from %d to %d", Version, newestVersion)
-	case name != "" && p.Version < newestVersion:
-		return invalid("version", p.Version, "%d in a plan with %s", newestVersion, name)
+	case p.Version < needed:
+		return invalid("version", p.Version, "%d in a plan with %s", needed, name)
 	case p.Version == aimedVersion && p.Arena != Fleet:
-		return invalid("version", p.Version, "%d or %d outside the arena %s", Version, newestVersion, Fleet)
+		return invalid("version", p.Version, "%d, or from %d to %d, outside the arena %s", Version, aimedVersion+1, newestVersion, Fleet)
 	}
 	return nil
 }

@@ -18,6 +18,8 @@ func TestPlansHaveTheOldestVersionThatFits(t *testing.T) {
 		plan.LostResponse: {aimed(1, time.Second, time.Minute, plan.Reset), 3},
 		plan.LostSession:  {aimed(1, time.Second, time.Minute, plan.HalfOpen), 3},
 		plan.NoInbound:    {plan.Draw(1, plan.Options{Kinds: []string{plan.NoInbound}}), 3},
+		plan.SlowDisks:    {plan.Draw(1, plan.Options{Kinds: []string{plan.SlowDisks, plan.NoInbound}}), 4},
+		plan.SlowLinks:    {plan.Draw(1, plan.Options{Kinds: []string{plan.SlowLinks}}), 4},
 	} {
 		if err := c.plan.Validate(); err != nil || c.plan.Version != c.want {
 			t.Errorf("%s: version %d, %v; want version %d", name, c.plan.Version, err, c.want)

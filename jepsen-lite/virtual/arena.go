@@ -86,6 +86,7 @@ type arena struct {
 	calm      time.Duration  // from when on nothing strikes any more
 	replicas  atomic.Bool    // are at work: one that embeds a node starts with it
 	restored  atomic.Bool    // a restore has begun
+	slowed    atomic.Bool    // the plan's conditions are in effect
 	spares    []*server      // temporary members, past and present
 	traps     []*trap        // that wait
 	changing  chan struct{}  // held by who changes the cluster's members
@@ -114,6 +115,9 @@ func (a *arena) run() error {
 			return a.failed()
 		}
 		return err
+	}
+	if a.plan.Conditions.Any() {
+		a.imposeConditions()
 	}
 	a.Record(history.Event{Kind: history.Phase, F: history.PhaseSafety})
 	var observers sync.WaitGroup
@@ -146,7 +150,7 @@ func (a *arena) end(observers *sync.WaitGroup) {
 	}
 	closing.Wait()
 	observers.Wait()
-	time.Sleep(agreeing)
+	time.Sleep(a.allowing(agreeing))
 	a.sums()
 	commits := a.commits()
 	waiters := a.waiters()

@@ -111,7 +111,7 @@ func (a *arena) untilDone(what string, call func(context.Context, *node.Node) er
 			if n == nil || name == but {
 				continue
 			}
-			ctx, cancel := context.WithTimeout(a.ctx, changeTakes)
+			ctx, cancel := context.WithTimeout(a.ctx, a.allowing(changeTakes))
 			err = call(ctx, n)
 			cancel()
 			if err == nil {

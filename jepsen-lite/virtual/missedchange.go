@@ -55,21 +55,10 @@ func (a *arena) startSpare() *server {
 
 // expectLeader checks that a request to s commits while other nodes are down.
 func (a *arena) expectLeader(s *server, down []string) {
-	n, _ := s.running()
-	if n == nil {
-		return // restart has reported it
-	}
 	limit := a.plan.BootstrapTakes()
 	ctx, cancel := context.WithTimeout(a.ctx, limit)
 	defer cancel()
-	for {
-		_, err := n.Members(ctx)
-		if err == nil || !a.sleep(changePause) {
-			return
-		}
-		if ctx.Err() != nil {
-			a.breach(s.name, "is in a connected majority that has no leader after %v without %v: %v", limit, down, err)
-			return
-		}
+	if err := a.awaitCommit(ctx, s); err != nil {
+		a.breach(s.name, "is in a connected majority that has no leader after %v without %v: %v", limit, down, err)
 	}
 }

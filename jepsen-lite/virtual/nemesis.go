@@ -90,7 +90,7 @@ func (a *arena) transfer(_ *plan.Fault, names []string) func() {
 			continue
 		}
 		leader, term := a.leader(), a.term()
-		ctx, cancel := context.WithTimeout(a.ctx, time.Second)
+		ctx, cancel := context.WithTimeout(a.ctx, a.allowing(time.Second))
 		err := n.Transfer(ctx, name)
 		cancel()
 		switch {

@@ -49,7 +49,7 @@ func (a *arena) blockInbound(_ *plan.Fault, targets []string) func() {
 	if !a.sleep(limit - time.Second) {
 		return heal
 	}
-	ctx, cancel := context.WithTimeout(a.ctx, time.Second)
+	ctx, cancel := context.WithTimeout(a.ctx, a.allowing(time.Second))
 	defer cancel()
 	for name, s := range a.nodes {
 		n, _ := s.running()
@@ -57,7 +57,7 @@ func (a *arena) blockInbound(_ *plan.Fault, targets []string) func() {
 			continue
 		}
 		if _, err := n.Members(ctx); err != nil && a.ctx.Err() == nil {
-			a.breach(name, "serves no request %v after connections to %s were blocked: %v", limit, target, err)
+			a.breach(name, "serves no request %v after connections to %s were blocked: %v", a.allowing(limit), target, err)
 			break
 		}
 	}

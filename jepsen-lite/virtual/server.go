@@ -108,9 +108,13 @@ func (s *server) insertDisk() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	seed := a.plan.Seed*plan.MaxNodes + uint64(len(a.nodes)) + uint64(len(s.disks))<<32
-	s.disks = append(s.disks, NewDisk(seed, func(index uint64) {
+	disk := NewDisk(seed, func(index uint64) {
 		a.Record(history.Event{Kind: history.Snapshot, Node: s.name, Index: index})
-	}, s.mustStop))
+	}, s.mustStop)
+	if a.slowed.Load() {
+		disk.Slow(time.Duration(a.plan.Conditions.Sync))
+	}
+	s.disks = append(s.disks, disk)
 }
 
 // disk returns the disk that the server has now.
