@@ -109,7 +109,7 @@ type Store struct {
 
 // New returns a store that keeps its databases in logs. It locks config.Dir, and deletes
 // the databases that a crashed process left open there. [durable.Store.Check] then reports
-// a full volume. Outside Linux, the error matches [errors.ErrUnsupported].
+// a full volume. Outside Linux and macOS, the error matches [errors.ErrUnsupported].
 func New(logs *durable.Store, config Config) (*Store, error) {
 	s := &Store{logs: logs, buffers: inflight.New(bufferBytes), dbs: make(map[*DB]struct{})}
 	if err := s.init(config); err != nil {
@@ -141,7 +141,11 @@ func (s *Store) openDir() (err error) {
 	if s.lock, err = createFile(filepath.Join(s.config.Dir, "sqlitedb.lock")); err != nil {
 		return err
 	}
-	if err = setLock(s.lock, exclusive, 0, 0); errors.Is(err, syscall.EAGAIN) {
+	err = setLock(s.lock, exclusive, 0, 0)
+	if err == nil {
+		err = checkLock(s.lock.Name())
+	}
+	if errors.Is(err, syscall.EAGAIN) {
 		err = fmt.Errorf("another store uses %s; give each replica its own directory", s.config.Dir)
 	} else if err != nil {
 		err = fmt.Errorf("lock %s: %w", s.config.Dir, err)

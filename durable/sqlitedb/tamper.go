@@ -10,6 +10,7 @@ import (
 // A checkpoint changes the database file, so its time does not reveal another writer, such
 // as an operator who copies an old file over it. SQLite would then base commits on old pages.
 // A canary detects every program that truncates the file first. An audit looks for the others.
+// macOS is not known to discard the canary, so only the other checks count there.
 
 const canaryText = "\x00canary\x00"
 

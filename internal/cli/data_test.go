@@ -118,7 +118,7 @@ func TestDataOfAFleetWithAList(t *testing.T) {
 	}
 	data(0, `verified 2 keys`, "verify")
 
-	if runtime.GOOS == "linux" { // sqlitedb opens databases only there
+	if runtime.GOOS == "linux" || runtime.GOOS == "darwin" { // sqlitedb opens databases only there
 		const sample = "../../durable/sqlitedb/testdata/sample.db"
 		databases, err := sqlitedb.New(store, sqlitedb.Config{Dir: t.TempDir()})
 		check(err)

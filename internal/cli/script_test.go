@@ -10,6 +10,7 @@ import (
 	osexec "os/exec"
 	"os/signal"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"sync"
 	"syscall"
@@ -69,9 +70,18 @@ func TestScripts(t *testing.T) {
 				return nil
 			},
 			Cmds:      scriptCommands,
-			Condition: longtest.Condition,
+			Condition: scriptCondition,
 		})
 	})
+}
+
+// scriptCondition adds [supervisor], which is true if 'tenure run' works. Unlike [linux], it is
+// false under .ci/checks/portable.
+func scriptCondition(name string) (bool, error) {
+	if name == "supervisor" {
+		return runtime.GOOS == "linux", nil
+	}
+	return longtest.Condition(name)
 }
 
 // A devProcess is a running 'tenure dev'.

@@ -52,7 +52,8 @@
 // expires.
 //
 // It works on Linux only: no other system lets a process inherit orphans or
-// have its child killed when it dies.
+// have its child killed when it dies. On macOS, [Start] supervises only a process
+// group, without limits. That suffices for the host, whose gates fence its application.
 package supervise
 
 // Verb is the first argument of the supervisor's process. The program calls

@@ -7,24 +7,9 @@ import (
 	"os"
 	"strconv"
 	"syscall"
-	"time"
 
 	"golang.org/x/sys/unix"
 )
-
-// A Command is what to run.
-type Command struct {
-	Path  string   // of the executable
-	Argv  []string // its arguments, from its name on
-	Env   []string
-	Files [3]*os.File // standard input, output and error
-	// Foreground makes the command's process group the foreground group of
-	// the terminal that Files[0] is. The caller's must be that now.
-	Foreground bool
-	// Grace is between SIGTERM and SIGKILL for what the command left behind
-	// when it ended.
-	Grace time.Duration
-}
 
 // A Process is a supervised command. Its methods may be called by one goroutine
 // only.

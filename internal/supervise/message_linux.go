@@ -17,31 +17,6 @@ type order struct {
 	Halt   bool           `json:"halt,omitempty"`   // stop the front
 }
 
-// A Kind says what a [Report] tells.
-type Kind string
-
-// The kinds of reports. The last one is Failed or Exited, unless the supervisor
-// was killed.
-const (
-	Started Kind = "started" // Pid is the command's and its process group's
-	Failed  Kind = "failed"  // the command could not be started: Message says why
-	Stopped Kind = "stopped" // the command was stopped by the terminal or by SIGTSTP: Signal says by which signal
-	Immune  Kind = "immune"  // the processes that Message lists run as another user and can't be killed
-	Warned  Kind = "warned"  // the warning's instant passed, SIGTERM was sent
-	Fenced  Kind = "fenced"  // the kill's instant passed, SIGKILL was sent
-	Left    Kind = "left"    // the command is gone, but not what it left behind: that was sent SIGTERM
-	Exited  Kind = "exited"  // the command and all that it started are gone: Code is its exit code
-)
-
-// A Report goes from the supervisor to the front.
-type Report struct {
-	Kind    Kind           `json:"kind"`
-	Pid     int            `json:"pid,omitempty"`
-	Code    int            `json:"code,omitempty"` // as a shell has it: 128 and the number for a signal
-	Message string         `json:"message,omitempty"`
-	Signal  syscall.Signal `json:"signal,omitempty"`
-}
-
 // A link is one end of the socket between front and supervisor. Messages are
 // JSON, one a line.
 type link struct {
