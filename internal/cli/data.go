@@ -92,6 +92,7 @@ type dataCall struct {
 	command                                       []string // of edit
 	all, history, dryRun, orEarliest, again, undo *bool
 	repeated                                      string // the given flags that a suggested command needs too
+	selected                                      string // those that select the tenants and their state
 
 	opened []*durable.Location
 }
@@ -131,8 +132,8 @@ var dataActions = []dataAction{
 	{"import", "", []string{"KEY", "FILE"}, []string{"store", "fleet"}, (*dataCall).importFile},
 	{"edit", "all", nil, []string{"store", "fleet", "again"}, (*dataCall).editMany},
 	{"edit", "tenants", nil, []string{"store", "fleet", "again"}, (*dataCall).editMany},
-	{"edit", "run", nil, []string{"store", "fleet"}, (*dataCall).editMany},
-	{"edit", "", []string{"KEY"}, []string{"store", "fleet"}, (*dataCall).editOne},
+	{"edit", "run", nil, []string{"store", "fleet", "again"}, (*dataCall).editMany},
+	{"edit", "", []string{"KEY"}, []string{"store", "fleet", "again"}, (*dataCall).editOne},
 	{"adopt", "", nil, []string{"store", "fleet", "empty"}, (*dataCall).adopt},
 	{"wake", "", nil, []string{"store", "fleet"}, (*dataCall).wake},
 }
@@ -175,10 +176,15 @@ func prepareData(c *call) action {
 	d.again = c.toggle("again", "restore, edit: start a new run, which also changes the tenants that an earlier one has")
 	d.undo = c.toggle("undo", "restore: undo the run of --run, or the restore that had the same flags")
 	d.where = c.place()
-	d.remember("store", "fleet", "addr", "tls-ca", "tls-cert", "tls-key", "tls-node-name")
+	d.remember(&d.selected, "all", "tenants", "at", "or-earliest")
+	d.remember(&d.repeated, "store", "fleet", "addr", "tls-ca", "tls-cert", "tls-key", "tls-node-name")
 	c.afterwards(func() error { return d.check(chosen, operands) })
 	return func(ctx context.Context) error {
-		ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
+		signals := []os.Signal{os.Interrupt, syscall.SIGTERM}
+		if !signal.Ignored(syscall.SIGHUP) { // as it is under nohup
+			signals = append(signals, syscall.SIGHUP)
+		}
+		ctx, stop := signal.NotifyContext(ctx, signals...)
 		defer stop()
 		defer func() {
 			for _, l := range d.opened {
@@ -203,7 +209,7 @@ func (d *dataCall) setAt(text string) (err error) {
 		if strings.HasPrefix(month[1], "0") { // no bookmark has a leading zero
 			return invalid("at", strconv.Quote(text), "a complete date, such as "+bookmark+"-01")
 		}
-		d.warnLater(fmt.Sprintf("%s is no complete date, and is taken for a bookmark; for a date, write %[1]s-01", bookmark))
+		d.warnLater(fmt.Sprintf("%s is not a complete date; treating it as a bookmark; for a date, write %[1]s-01", bookmark))
 	}
 	return nil
 }
@@ -227,13 +233,20 @@ func (d *dataCall) asks(name string) bool {
 	return d.given(name) && (name != "all" || *d.all) && (name != "history" || *d.history)
 }
 
-// remember collects the values of flags in d.repeated.
-func (d *dataCall) remember(names ...string) {
+// remember appends flags to line as they are given.
+func (d *dataCall) remember(line *string, names ...string) {
 	for _, name := range names {
 		f := d.set.Lookup(name)
-		value := f.Value
-		f.Value = setter{set: func(text string) error {
-			d.repeated += " --" + name + " " + input.ShellQuote(text)
+		value := f.Value.(setter)
+		f.Value = setter{toggle: value.toggle, set: func(text string) error {
+			switch {
+			case !value.toggle:
+				*line += " --" + name + " " + input.ShellQuote(text)
+			case text == "true":
+				*line += " --" + name
+			default:
+				*line += " --" + name + "=" + input.ShellQuote(text)
+			}
 			return value.Set(text)
 		}}
 	}

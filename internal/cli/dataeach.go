@@ -146,3 +146,10 @@ func (d *dataCall) eachTenant(ctx context.Context, label string, names []string,
 	}
 	return counts, nil
 }
+
+func tenantCount(n int) string {
+	if n == 1 {
+		return "1 tenant"
+	}
+	return fmt.Sprint(n, " tenants")
+}

@@ -133,10 +133,21 @@ func withFile(command []string, path string) []string {
 	return argv
 }
 
+// hasEmbeddedPlaceholder reports whether a command seems to expect the file inside an argument.
+// Replacing that would change JSON in a statement.
+func hasEmbeddedPlaceholder(command []string) bool {
+	text := strings.Join(command, " ")
+	getsFile := slices.Contains(command, "{}") || filepath.Base(command[0]) == "sqlite3" || strings.Contains(text, "TENURE_DATABASE")
+	return !getsFile && strings.Contains(text, "{}")
+}
+
 // checkCommand reports a mistyped command before any owner loses its tenant.
 func (d *dataCall) checkCommand() error {
 	if len(d.command) == 0 {
 		return d.usage(`COMMAND is missing: give it after --, as in: tenure data edit ann -- sqlite3 {} "UPDATE ..."`)
+	}
+	if hasEmbeddedPlaceholder(d.command) {
+		d.warn(`{} is replaced only as a whole argument; inside a script, write "$TENURE_DATABASE"`)
 	}
 	_, err := osexec.LookPath(d.command[0])
 	return d.refuse("COMMAND", err)
@@ -156,6 +167,9 @@ func (d *dataCall) editOne(ctx context.Context) error {
 	}
 	if exists, err := e.store.Exists(ctx, e.key); err != nil || !exists {
 		return cmp.Or(err, tenantList{}.noSuchTenant(e.key))
+	}
+	if err := d.checkSingleEdit(ctx, e.store, e.key); err != nil {
+		return err
 	}
 	err = d.changeTenant(ctx, e.store, e.id, e.key, func(f storeFleet, lease *holder.Lease) (durable.KeyInfo, string, error) {
 		sealed, err := e.store.Seal(ctx, e.key, lease)
@@ -181,6 +195,7 @@ func (d *dataCall) editMany(ctx context.Context) error {
 		return err
 	}
 	return d.withRun(ctx, func(m *manyCall, h runHeader) (err error) {
+		m.input = sync.OnceValues(m.readInput)
 		if m.run, err = m.chooseEdit(ctx, h); err != nil {
 			return err
 		}
@@ -190,11 +205,7 @@ func (d *dataCall) editMany(ctx context.Context) error {
 				return cmp.Or[error](err, m.usage("the command of run %s has read standard input; give it that input again", m.run.ID))
 			}
 		}
-		suffix := " --"
-		for _, arg := range m.command {
-			suffix += " " + input.ShellQuote(arg)
-		}
-		if err := m.start(ctx, "edit", suffix); err != nil {
+		if err := m.start(ctx, "edit", m.quotedCommand()); err != nil {
 			return err
 		}
 		n, err := m.eachChange(ctx, "editing", m.names(), func(ctx context.Context, r *tenantResult, idle func()) error {
@@ -207,26 +218,16 @@ func (d *dataCall) editMany(ctx context.Context) error {
 	})
 }
 
-// chooseEdit continues an unfinished run of the same command, because most commands must not
-// run twice on a tenant.
-func (m *manyCall) chooseEdit(ctx context.Context, h runHeader) (*dataRun, error) {
-	if m.given("run") && h.Command == "" {
-		return nil, m.usage("run %s is a restore; continue it with 'tenure data restore'", h.ID)
-	} else if m.given("run") {
-		return m.journal.load(ctx, h)
+// quotedCommand returns the end of a suggested command line, which is empty except for an edit.
+func (d *dataCall) quotedCommand() string {
+	if len(d.command) == 0 {
+		return ""
 	}
-	h.Command = digest(m.command)
-	last, found := m.journal.latest(h.repeats)
-	if _, undone := m.journal.undoOf(last.ID); found && !undone && !*m.again {
-		r, err := m.journal.load(ctx, last)
-		if err != nil {
-			return nil, err
-		}
-		if handled := len(r.changes) + len(r.plan); handled > 0 && !r.finished {
-			return r, nil
-		}
+	text := " --"
+	for _, arg := range d.command {
+		text += " " + input.ShellQuote(arg)
 	}
-	return m.newRun(ctx, h)
+	return text
 }
 
 func (m *manyCall) editTenant(ctx context.Context, r *tenantResult, idle func(), script func() ([]byte, error)) error {
@@ -258,11 +259,12 @@ func (m *manyCall) editTenant(ctx context.Context, r *tenantResult, idle func(),
 	switch {
 	case earlier != nil:
 		r.Outcome, r.Undo = outcomeEditedEarlier, earlier.Before
+		if since, _ := changesSince(ctx, m.store, r.Key, earlier.After); since.restore.Bookmark != "" {
+			r.Warnings = []string{nameCell(r.Key) + " has been restored since this run edited it, and is not edited again"}
+		}
 	case errors.Is(err, errNotEdited):
 		r.Outcome = outcomeUnchanged
 		return m.journal.record(ctx, m.run, runPart{Plan: []tenantResult{{Key: r.Key, Outcome: r.Outcome}}})
-	case errors.Is(err, durable.ErrNotFound) && m.run.Selection != selectAll:
-		return m.list.noSuchTenant(r.Key)
 	case errors.Is(err, durable.ErrNotFound):
 		r.Outcome = outcomeDeleted
 	case errors.Is(err, sqlitedb.ErrNotDatabase) && m.run.Selection == selectAll:
@@ -274,21 +276,25 @@ func (m *manyCall) editTenant(ctx context.Context, r *tenantResult, idle func(),
 	return nil
 }
 
-// readScript returns the standard input that every tenant's command receives.
-func (m *manyCall) readScript(ctx context.Context) ([]byte, error) {
-	if file, ok := m.stdin.(*os.File); m.stdin == nil || ok && isatty.IsTerminal(file.Fd()) {
+func (d *dataCall) readInput() ([]byte, error) {
+	if file, ok := d.stdin.(*os.File); d.stdin == nil || ok && isatty.IsTerminal(file.Fd()) {
 		return nil, nil
 	}
-	text, err := input.ReadAll("standard input", m.stdin)
+	return input.ReadAll("standard input", d.stdin)
+}
+
+// readScript returns the standard input that every tenant's command receives, and records its digest.
+func (m *manyCall) readScript(ctx context.Context) ([]byte, error) {
+	text, err := m.input()
 	if err != nil || len(text) == 0 {
 		return nil, err
 	}
-	sum := digest([]string{string(text)})
+	sum := m.inputDigest(text)
 	if slices.Contains(m.run.inputs, sum) {
 		return text, nil
 	}
 	if m.run.recorded && !m.given("run") {
-		return nil, m.usage("the unfinished run %s had other standard input; to edit only its remaining tenants, select them with --run %[1]s; to edit all, add --again", m.run.ID)
+		return nil, m.refuseOverlap(m.run, " --run "+m.run.ID)
 	}
 	if err := m.journal.record(ctx, m.run, runPart{Input: sum}); err != nil {
 		return nil, err
@@ -319,8 +325,8 @@ func (m *manyCall) summarizeEdit(n outcomes) error {
 	if m.out.json() {
 		return m.out.object(n)
 	}
-	m.out.note("edited %d tenants; %d edited earlier, %d unchanged, %d not SQLite, %d failed",
-		n[outcomeEdited], n[outcomeEditedEarlier], n[outcomeUnchanged], n[outcomeNotDatabase], n[outcomeFailed])
+	m.out.note("edited %s; %d edited earlier, %d unchanged, %d not SQLite, %d failed",
+		tenantCount(n[outcomeEdited]), n[outcomeEditedEarlier], n[outcomeUnchanged], n[outcomeNotDatabase], n[outcomeFailed])
 	if n[outcomeEdited]+len(m.run.changes) > 0 {
 		m.noteUndo()
 	}

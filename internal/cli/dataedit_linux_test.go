@@ -72,6 +72,7 @@ func TestEditAndUndo(t *testing.T) {
 	s.data(1, `nothing was changed: sh: exit status 3`, "edit", "ann", "--", "sh", "-c", increment+"; exit 3")
 	s.data(1, `nothing was changed, .* must leave an intact`, "edit", "ann", "--", "truncate", "-s", "700")
 	s.data(1, `nothing was changed, .*-wal file`, "edit", "ann", "--", "sh", "-c", `echo x > "$0-wal"`)
+	s.data(0, `warning: {} is replaced only as a whole argument`, "edit", "ann", "--", "sh", "-c", "echo {}")
 	s.data(0, `ann is unchanged`, "edit", "ann", "--", "true")
 	s.data(0, `would restore ann`, "restore", "ann", "--at", "now", "--dry-run") // no write is left undecided
 	s.hasCounter("ann", 1)
@@ -145,9 +146,9 @@ func TestEditAllRunsOnceOnEachTenant(t *testing.T) {
 	broken := filepath.Join(t.TempDir(), "broken")
 	s.check(os.WriteFile(broken, nil, 0o600))
 	edit := []string{"edit", "--all", "--", "sh", "-c", `case $TENURE_TENANT in bob) test -e ` + broken + ` && { echo oops; exit 1; };; cy) exit;; esac; ` + increment}
-	s.data(1, `(?s)bob: oops.*edited 1 tenants; 0 edited earlier, 1 unchanged, 1 not SQLite, 1 failed`, edit...)
+	s.data(1, `(?s)bob: oops.*edited 1 tenant; 0 edited earlier, 1 unchanged, 1 not SQLite, 1 failed`, edit...)
 	s.check(os.Remove(broken))
-	undo, notes := s.data(0, `edited 1 tenants; 1 edited earlier, 1 unchanged`, edit...)
+	undo, notes := s.data(0, `edited 1 tenant; 1 edited earlier, 1 unchanged`, edit...)
 	s.hasCounter("ann", 1)
 	s.hasCounter("bob", 1)
 	if !regexp.MustCompile(`^((ann|bob) \d+-\d+\n){2}$`).MatchString(undo) {

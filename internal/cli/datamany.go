@@ -26,6 +26,7 @@ type manyCall struct {
 	lock    *holder.Lease // excludes other calls with the same selection; nil in a dry run
 	journal *runJournal
 	run     *dataRun
+	input   func() ([]byte, error) // of an edit; reads standard input once
 
 	mu      sync.Mutex
 	changed []string // the tenants to wake
@@ -98,7 +99,7 @@ func (m *manyCall) acquireLock(ctx context.Context, h *holder.Holder, selection 
 // newRun returns a run for the tenants that the flags select.
 func (m *manyCall) newRun(ctx context.Context, h runHeader) (*dataRun, error) {
 	if !*m.all {
-		return newRun(h, m.list.bookmarks), nil
+		return newRun(h, m.list.bookmarks), m.checkNames(ctx, slices.Sorted(maps.Keys(m.list.bookmarks)))
 	}
 	names, err := m.tenantNames(ctx, m.store)
 	r := newRun(h, make(map[string]string))

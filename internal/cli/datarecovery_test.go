@@ -248,7 +248,7 @@ func TestRestoreAllContinuesAndIsUndone(t *testing.T) {
 	s.write("ann", "after")
 	s.write("idle", "after")
 	again := append(suggested(notes, "or a failure"), "--or-earliest")
-	s.data(0, `(?s)restored 1 tenants; 1 restored earlier, 0 unchanged, 2 changed later.*add --again`, again...)
+	s.data(0, `(?s)restored 1 tenant; 1 restored earlier, 0 unchanged, 2 changed later.*add --again`, again...)
 	s.data(2, `relative --at`, "restore", "--all", "--at", time.Since(began).String()+" ago")
 	undo, notes := s.data(0, `restored 0 tenants; 2 restored earlier, 0 unchanged, 2 changed later`, "restore", "--all", "--at", at, "--or-earliest")
 	s.has("ann", "good", "more", "after")

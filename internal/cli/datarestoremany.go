@@ -38,6 +38,9 @@ func (d *dataCall) restoreMany(ctx context.Context) error {
 		if m.run, err = m.chooseRestore(ctx, h); err != nil {
 			return err
 		}
+		if err := m.checkRestore(ctx, m.run); err != nil {
+			return err
+		}
 		suffix := ""
 		if *m.orEarliest && !m.run.OrEarliest {
 			suffix = " --or-earliest"
@@ -65,6 +68,9 @@ func (m *manyCall) restoreRun(ctx context.Context) error {
 	counts[outcomeFailed] += unplanned
 	if complete && counts[outcomeFailed] > 0 {
 		err = fmt.Errorf("%d of %d tenants failed", counts[outcomeFailed], len(m.run.tenants))
+	}
+	if err == nil && !*m.dryRun && !m.run.finished {
+		err = m.journal.record(ctx, m.run, runPart{Finished: true})
 	}
 	return cmp.Or(m.summarizeRestore(counts), err)
 }
@@ -179,8 +185,8 @@ func (m *manyCall) summarizeRestore(n outcomes) error {
 	if *m.dryRun {
 		did = "would restore"
 	}
-	m.out.note("%s %d tenants; %d restored earlier, %d unchanged, %d changed later, %d created later, %d without a history, %d failed", did,
-		n[outcomeRestored]+n[outcomePlanned], n[outcomeEarlier], n[outcomeUnchanged], n[outcomeKept], n[outcomeNewer], n[outcomeNoHistory], n[outcomeFailed])
+	m.out.note("%s %s; %d restored earlier, %d unchanged, %d changed later, %d created later, %d without a history, %d failed", did,
+		tenantCount(n[outcomeRestored]+n[outcomePlanned]), n[outcomeEarlier], n[outcomeUnchanged], n[outcomeKept], n[outcomeNewer], n[outcomeNoHistory], n[outcomeFailed])
 	if n[outcomeKept] > 0 && m.run.Undo {
 		m.out.note("tenants that have changed after an earlier undo are kept")
 	} else if n[outcomeKept] > 0 {
@@ -200,7 +206,7 @@ func (m *manyCall) chooseRestore(ctx context.Context, h runHeader) (*dataRun, er
 	switch {
 	case m.given("run") && *m.undo:
 		return m.chooseUndo(ctx, h)
-	case m.given("run") && h.Command != "":
+	case m.given("run") && h.isEdit():
 		return nil, m.usage("run %s is an edit; add --undo, or continue it with 'tenure data edit'", h.ID)
 	case m.given("run"):
 		r, err := m.journal.load(ctx, h)
@@ -213,7 +219,7 @@ func (m *manyCall) chooseRestore(ctx context.Context, h runHeader) (*dataRun, er
 	h.At, h.ChangedBefore, h.OrEarliest, h.Again = m.at.Time, m.changedBefore, *m.orEarliest, *m.again
 	last, _ := m.journal.latest(func(other runHeader) bool { return other.Selection == h.Selection && other.Command == "" })
 	if m.relative && !h.Again && h.ChangedBefore.IsZero() && last.Began.After(h.At) {
-		return nil, m.usage("tenants have been restored since that time, and a relative --at selects another time in each run; give the absolute time that the first run printed")
+		return nil, m.usage(relativeTimeRepeated)
 	}
 	if *m.undo {
 		return m.chooseUndoByFlags(ctx, h)

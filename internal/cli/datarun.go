@@ -37,6 +37,7 @@ type runHeader struct {
 	Whole  bool   `json:"whole,omitempty"`  // also undo what that run reported as restored earlier
 
 	Command string `json:"command,omitempty"` // a digest of an edit's command
+	Sources string `json:"sources,omitempty"` // a digest of the files and variables that it names
 }
 
 const selectAll = "all"

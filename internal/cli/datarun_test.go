@@ -291,7 +291,7 @@ func TestAnUndoExcludesALateSwap(t *testing.T) {
 	_ = swap()
 	s.has("ann", "good", "bad")
 	s.data(1, `has undone this run`, resume...)
-	s.data(0, `restored 1 tenants`, "restore", "--all", "--at", at)
+	s.data(0, `restored 1 tenant`, "restore", "--all", "--at", at)
 }
 
 func TestRunsOfTheSameTenantsExcludeEachOther(t *testing.T) {
@@ -333,13 +333,13 @@ func TestTheOutputOfACorrectedRestoreUndoesOnlyThat(t *testing.T) {
 	s.write("bob", "bad")
 	s.data(0, `restored 2 tenants`, "restore", "--all", "--at", late)
 	s.write("cy", "good")
-	undo, _ := s.data(0, `restored 1 tenants`, "restore", "--all", "--at", early)
+	undo, _ := s.data(0, `restored 1 tenant`, "restore", "--all", "--at", early)
 	s.has("ann", "good")
 	file := filepath.Join(t.TempDir(), "undo.txt")
 	s.check(os.WriteFile(file, []byte(undo), 0o600))
-	s.data(0, `restored 1 tenants`, "restore", "--tenants", file)
+	s.data(0, `restored 1 tenant`, "restore", "--tenants", file)
 	s.has("ann", "good", "bad", "worse")
-	s.data(0, `restored 1 tenants`, "restore", "--all", "--at", early) // it is not taken for a repetition
+	s.data(0, `restored 1 tenant`, "restore", "--all", "--at", early) // it is not taken for a repetition
 	s.has("ann", "good")
 	s.has("bob", "good")
 }
@@ -349,12 +349,12 @@ func TestAnUndoNeedsOnlyTheStatesThatItRestores(t *testing.T) {
 	s.data(0, `restored ann`, "restore", "ann", "--from", s.live) // so that the selected state can expire alone
 	expired := time.Now()
 	time.Sleep(5 * time.Second)
-	s.data(0, `restored 1 tenants`, "restore", "--all", "--at", at)
+	s.data(0, `restored 1 tenant`, "restore", "--all", "--at", at)
 	s.check(s.store.SetRetention(t.Context(), s.cluster, "books", time.Since(expired)))
 	s.check(s.store.Sweep(t.Context()))
 	s.check(s.store.SetRetention(t.Context(), s.cluster, "books", time.Hour))
 	s.data(1, `history`, "restore", "ann", "--at", at, "--dry-run")
-	s.data(0, `restored 1 tenants`, "restore", "--all", "--at", at, "--undo")
+	s.data(0, `restored 1 tenant`, "restore", "--all", "--at", at, "--undo")
 	s.has("ann", "good", "bad")
 }
 
@@ -363,7 +363,7 @@ func TestAnUndoNamesDeletedTenants(t *testing.T) {
 	s.write("bob", "good")
 	at := instant()
 	s.write("ann", "worse")
-	_, notes := s.data(0, `restored 1 tenants`, "restore", "--all", "--at", at)
+	_, notes := s.data(0, `restored 1 tenant`, "restore", "--all", "--at", at)
 	for _, tenant := range []string{"ann", "bob"} {
 		s.withLease(tenant, func(lease *holder.Lease) { s.check(s.store.Erase(t.Context(), tenant, lease)) })
 	}
@@ -377,11 +377,11 @@ func TestAnUndoNamesDeletedTenants(t *testing.T) {
 func TestARestoreWithoutARecordIsUndone(t *testing.T) {
 	s, at := retainingShop(t)
 	s.data(0, `restored ann`, "restore", "ann", "--at", at)
-	s.data(0, `(?s)has a record.*restored 1 tenants`, "restore", "--all", "--at", at, "--undo")
+	s.data(0, `(?s)has a record.*restored 1 tenant`, "restore", "--all", "--at", at, "--undo")
 	s.write("ann", "later")
 	_, notes := s.data(0, `restored 0 tenants`, "restore", "--all", "--at", at, "--undo")
 	s.has("ann", "good", "bad", "later")
-	s.data(0, `restored 1 tenants`, suggested(notes, "to undo this")...)
+	s.data(0, `restored 1 tenant`, suggested(notes, "to undo this")...)
 	s.has("ann", "good")
 }
 
@@ -429,7 +429,7 @@ func TestAListNamesItsUnknownTenants(t *testing.T) {
 func TestRunFormat(t *testing.T) {
 	const (
 		header = `{"number":2,"began":"2025-01-31T03:00:00Z","selection":"all","at":"2025-01-31T02:00:00Z","changed_before":"2025-01-31T02:30:00Z",` +
-			`"keep_after":"2025-01-31T02:30:00Z","or_earliest":true,"again":true,"undo":true,"undoes":"r1abcdef","whole":true,"command":"c"}`
+			`"keep_after":"2025-01-31T02:30:00Z","or_earliest":true,"again":true,"undo":true,"undoes":"r1abcdef","whole":true,"command":"c","sources":"s"}`
 		part = `{"tenants":{"ann":"7-1"},"plan":[{"key":"ann","outcome":"to_restore","at":{"bookmark":"7-1","time":"2025-01-31T01:00:00Z"},"undo":"8-2"}],` +
 			`"change":{"key":"ann","before":"8-2","after":"9-1"},"input":"i","finished":true}`
 	)
