@@ -50,7 +50,9 @@ type App struct {
 //
 // A migration is a SQL script that runs once per tenant, in a transaction, when the tenant
 // next opens. Only append to the list: a tenant does not open if one that it has completed
-// has moved, and see [App.StrictMigrations] for one that was edited. The app does not start unless all migrations succeed on an empty database.
+// has moved, and see [App.StrictMigrations] for one that was edited. Line endings and white
+// space at the end of a script are no edit. The app does not start unless all migrations succeed
+// on an empty database, and does not become ready while most sampled tenants would not open.
 func New(name, driver string, migrations ...string) *App {
 	return &App{name: name, driver: driver, migrations: slices.Clone(migrations), jobs: map[string]jobKind{}, methods: map[string]func(*replica){}}
 }

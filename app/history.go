@@ -2,7 +2,6 @@ package app
 
 import (
 	"context"
-	"crypto/sha256"
 	"database/sql"
 	"fmt"
 	"slices"
@@ -51,17 +50,13 @@ func (h history) count() int { return max(h.userVersion, h.highest) }
 // compare returns the first script of the list that differs from the completed one. It fails
 // if that one has another number now, as after a merge of two branches, because the count
 // would then skip one script and repeat another.
-func (h history) compare(migrations []string) (difference, err error) {
-	listed := make([]string, len(migrations))
-	for i, script := range migrations {
-		listed[i] = digest(script)
-	}
+func (h history) compare(listed []script) (difference, err error) {
 	for i := range listed {
 		completed, recorded := h.digests[i+1]
-		if !recorded || completed == listed[i] {
+		if !recorded || listed[i].matches(completed) {
 			continue
 		}
-		if moved := slices.Index(listed, completed); moved >= 0 {
+		if moved := slices.IndexFunc(listed, func(s script) bool { return s.matches(completed) }); moved >= 0 {
 			return nil, fmt.Errorf("migration %d has already run as migration %d; restore the order of the list, and only append to it", moved+1, i+1)
 		}
 		if difference == nil {
@@ -79,5 +74,3 @@ func (h history) skipped(listed int) error {
 	}
 	return fmt.Errorf("PRAGMA user_version is %d, so migrations from %d on were skipped although none of them is recorded; set it to the number of completed migrations", h.userVersion, h.highest+1)
 }
-
-func digest(script string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(script))) }

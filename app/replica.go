@@ -16,6 +16,7 @@ import (
 	"example.com/tenure/durable"
 	"example.com/tenure/durable/sqlitedb"
 	"example.com/tenure/fleet"
+	"example.com/tenure/internal/rehearsal"
 	"example.com/tenure/service"
 )
 
@@ -80,7 +81,14 @@ func (a *App) Run(ctx context.Context, options *service.Options, handler http.Ha
 	}
 	o := s.Options()
 	r := &replica{app: a, schema: schema, store: s.Store(), log: o.Logger}
-	if err = r.retainIfNew(ctx, s.Cluster()); err == nil {
+	err = r.retainIfNew(ctx, s.Cluster())
+	if err == nil {
+		err = rehearsal.Rehearsal{
+			Fleet: a.name, Cluster: s.Cluster(), Store: r.store, Dir: filepath.Join(o.Data, "rehearsal-"+o.ID), Log: r.log,
+			Migrate: schema.migrateCopy,
+		}.Await(ctx)
+	}
+	if err == nil {
 		err = r.start(filepath.Join(o.Data, "sqlite-"+o.ID), func(c fleet.Config[*database]) (*fleet.Fleet[*database], error) {
 			return service.Join(ctx, s, c)
 		})

@@ -43,6 +43,7 @@ type schema struct {
 	sqlite     driver.Driver
 	params     string
 	migrations []string
+	scripts    []script // of migrations
 	strict     bool
 	warning    error // about the list itself
 }
@@ -58,7 +59,7 @@ func newSchema(ctx context.Context, a *App) (*schema, error) {
 		return nil, err
 	}
 	defer db.Close()
-	s := &schema{sqlite: db.Driver(), params: a.DSNParams, migrations: a.migrations, strict: a.StrictMigrations}
+	s := &schema{sqlite: db.Driver(), params: a.DSNParams, migrations: a.migrations, scripts: newScripts(a.migrations), strict: a.StrictMigrations}
 	if i := slices.IndexFunc(s.migrations, downSection.MatchString); i >= 0 {
 		s.warning = fmt.Errorf("migration %d has a Down section, which runs too; remove it", i+1)
 	}
@@ -105,6 +106,12 @@ func (s *schema) rehearse(ctx context.Context) error {
 	return err
 }
 
+// migrateCopy is the Migrate of a rehearsal on a tenant's data.
+func (s *schema) migrateCopy(ctx context.Context, path string) (refusal, err error) {
+	_, refusal = s.migrate(ctx, s.dsn(path))
+	return refusal, ctx.Err()
+}
+
 func (s *schema) queryOnce(ctx context.Context, dsn, query string, result *string) error {
 	db := connect(s.sqlite, dsn, "foreign_keys = OFF")
 	defer db.Close()
@@ -137,7 +144,7 @@ func (s *schema) migrate(ctx context.Context, dsn string) (warning, err error) {
 	if err != nil {
 		return nil, err
 	}
-	difference, err := h.compare(s.migrations)
+	difference, err := h.compare(s.scripts)
 	if err != nil {
 		return nil, err
 	}

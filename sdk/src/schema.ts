@@ -1,7 +1,7 @@
 // The stored format and its rules are those of package app: see docs/design/jobs.md.
-import { createHash } from "node:crypto";
 import type { Database } from "better-sqlite3";
 import { messageOf } from "./errors.js";
+import { digest, matches } from "./script.js";
 
 const jobSchema = `CREATE VIEW _tenure_version AS SELECT 1 AS jobs;
 CREATE TABLE _tenure_jobs (
@@ -58,8 +58,7 @@ export function migrate(db: Database, { migrations, strictMigrations }: Schema):
 
   // After a merge of two branches, the count alone would skip one script and repeat another.
   db.exec("CREATE TABLE IF NOT EXISTS _tenure_migrations (number INTEGER PRIMARY KEY, sha256 TEXT NOT NULL) STRICT");
-  const digests = migrations.map((script) => createHash("sha256").update(script).digest("hex"));
-  const difference = compare(db, digests);
+  const difference = compare(db, migrations);
   if (difference && strictMigrations) throw new Error(difference);
 
   // A dump omits user_version, so the recorded numbers count too. Release 0.4.0 reads only user_version.
@@ -71,12 +70,13 @@ export function migrate(db: Database, { migrations, strictMigrations }: Schema):
   const violations = () => number("SELECT count(*) FROM pragma_foreign_key_check");
   for (let n = applied + 1; n <= migrations.length; n++) {
     try {
+      const script = migrations[n - 1]!;
       const before = violations();
-      db.exec(`BEGIN IMMEDIATE; ${migrations[n - 1]}`);
+      db.exec(`BEGIN IMMEDIATE; ${script}`);
       if (!db.inTransaction) throw new Error(`it ends its transaction; ${removeTransaction}`);
       if (violations() > before)
         throw new Error("it leaves rows whose foreign key refers to no row; delete or update them");
-      db.exec(`REPLACE INTO _tenure_migrations VALUES (${n}, '${digests[n - 1]}'); PRAGMA user_version = ${n}; COMMIT`);
+      db.exec(`REPLACE INTO _tenure_migrations VALUES (${n}, '${digest(script)}'); PRAGMA user_version = ${n}; COMMIT`);
     } catch (cause) {
       const advice = messageOf(cause).includes("a transaction within a transaction") ? `; ${removeTransaction}` : "";
       throw new Error(`migration ${n}: ${messageOf(cause)}${advice}`, { cause });
@@ -92,16 +92,16 @@ export function migrate(db: Database, { migrations, strictMigrations }: Schema):
 }
 
 /** compare throws if a script has moved in the list. Otherwise it describes the first one that has changed. */
-function compare(db: Database, digests: string[]): string {
+function compare(db: Database, migrations: readonly string[]): string {
   const changed = db
     .prepare<[number], [number, string]>(
       "SELECT number, sha256 FROM _tenure_migrations WHERE number BETWEEN 1 AND ? ORDER BY number",
     )
     .raw()
-    .all(digests.length)
-    .filter(([n, digest]) => digests[n - 1] !== digest);
-  for (const [n, digest] of changed) {
-    const listed = digests.indexOf(digest) + 1;
+    .all(migrations.length)
+    .filter(([n, recorded]) => !matches(migrations[n - 1]!, recorded));
+  for (const [n, recorded] of changed) {
+    const listed = migrations.findIndex((script) => matches(script, recorded)) + 1;
     if (listed) {
       throw new Error(
         `migration ${listed} has already run as migration ${n}; restore the order of the list, and only append to it`,

@@ -6,7 +6,7 @@ import type { Socket } from "node:net";
 import { WebSocketServer } from "ws";
 import { Cell, context, type Exchange, setHost } from "./cell.js";
 import { connect, jobHeaders } from "./client.js";
-import { rehearse } from "./database.js";
+import { Database, rehearse } from "./database.js";
 import { logError, maxJSONBytes, messageOf } from "./errors.js";
 import { Handler } from "./handler.js";
 import { header, readBody, send, toRequest } from "./http.js";
@@ -110,7 +110,9 @@ class Server {
     const name = decoded(req, "tenant");
     switch (call) {
       case "hello":
-        return send(res, status(204), { "Tenure-Protocol": "1", "Tenure-Features": "admit, call, create, keep-alive" });
+        return send(res, status(204), { "Tenure-Protocol": "1", "Tenure-Features": "admit, call, create, keep-alive, rehearse" });
+      case "rehearse":
+        return send(res, status(204), this.#rehearse(decoded(req, "database")));
       case "admit":
         return this.#admit(name, req, res);
       case "open": {
@@ -136,6 +138,16 @@ class Server {
     } catch (error) {
       if (res.headersSent || !cell.signal.aborted) throw error;
       await reopen(res);
+    }
+  }
+
+  /** rehearse migrates a copy of a tenant's database, and returns the header that reports a failure. */
+  #rehearse(path: string): Record<string, string> {
+    try {
+      new Database(path, this.Class).close();
+      return {};
+    } catch (error) {
+      return { "Tenure-Migrations": encodeURIComponent(messageOf(error)) };
     }
   }
 

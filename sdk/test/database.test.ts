@@ -133,3 +133,20 @@ it("refuses a bad script at startup", (t) => {
   assert.throws(() => rehearse("CREATE TABLE t (a); COMMIT"), /remove BEGIN and COMMIT/);
   assert.throws(() => rehearse("PRAGMA journal_mode = DELETE"), /migration 1: .*wal mode/i);
 });
+
+it("takes other line endings and final white space for no edit", async (t) => {
+  const scripts = ["SELECT\n1", "SELECT\n1\n", "SELECT\r\n1\r\n", "SELECT\n1 \n\n", "SELECT\n1\n      "];
+  class Strict extends Base {
+    static strictMigrations = true;
+  }
+  const { app } = await start(t, Strict);
+  const open = async (tenant: number, script: string) => {
+    Strict.migrations = [script];
+    await app.skip(0);
+    await Strict.create(String(tenant));
+  };
+  for (const [tenant, first] of scripts.entries()) {
+    for (const script of [first, ...scripts]) await open(tenant, script);
+  }
+  await assert.rejects(open(0, "SELECT 1"), /migration 1 differs/);
+});

@@ -172,4 +172,8 @@ class User extends Tenant {
   }
 }
 
+if (process.env.EDITED) {
+  User.strictMigrations = true;
+  User.migrations = User.migrations.map((script) => script + process.env.EDITED);
+}
 serve(User);

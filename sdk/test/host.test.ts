@@ -7,6 +7,7 @@ async function replica(t: TestContext) {
   const bench = new Bench(t);
   const [http, node] = await freePorts(2);
   const flags = ["--http", `127.0.0.1:${http}`, "--peers", `r1=127.0.0.1:${node}`, "--data", "data"];
+  const hostArgs = ["host", "reminders", "--route", "/{tenant}/", ...flags, "--", process.execPath, fixture];
   const listening = async (command: string, args: string[]) => {
     const process = bench.start(command, args);
     await until(() => process.log.includes("listening"));
@@ -24,17 +25,8 @@ async function replica(t: TestContext) {
     url,
     send,
     list: async (path: string) => (await (await send("GET", path)).json()) as string[],
-    sdk: () =>
-      listening(setting("TENURE"), [
-        "host",
-        "reminders",
-        "--route",
-        "/{tenant}/",
-        ...flags,
-        "--",
-        process.execPath,
-        fixture,
-      ]),
+    sdk: () => listening(setting("TENURE"), hostArgs),
+    edited: (suffix: string) => bench.start(setting("TENURE"), hostArgs, { EDITED: suffix }),
     go: () => listening(setting("GO_REMINDERS"), flags),
   };
 }
@@ -151,5 +143,20 @@ it("shares a store with package app, in both directions", async (t) => {
     await until(async () => (await list(`/${user}?sent`)).includes(`${delay}é`));
     await process.stop();
   }
+  bench.passed = true;
+});
+
+it("does not become ready with an edited migration", async (t) => {
+  const { bench, send, list, sdk, edited } = await replica(t);
+  const first = await sdk();
+  for (const user of ["ann", "bob"]) await send("PUT", `/${user}`);
+  await first.stop();
+  const refused = edited(" -- edited");
+  await until(() => /not ready.*migration 1 differs/.test(refused.log));
+  await refused.stop();
+  assert.doesNotMatch(refused.log, /listening/);
+  const reformatted = edited("\r\n");
+  await until(() => reformatted.log.includes("listening"));
+  assert.deepEqual(await list("/ann"), []);
   bench.passed = true;
 });

@@ -5,12 +5,16 @@ import (
 	"crypto/sha256"
 	"database/sql"
 	"fmt"
+	"net/http"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
+
 	"example.com/tenure/app"
 	"example.com/tenure/fleet"
+	"example.com/tenure/service"
 )
 
 // completed returns a script that runs migrations and records them, as the output of .dump does.
@@ -36,6 +40,11 @@ func TestNoMigrationIsSkippedOrRepeated(t *testing.T) {
 		"a dump that is ahead":       {completed(itemTable, insert), nil, true, 200, "2 1"},
 		"an import without records":  {itemTable + "; PRAGMA user_version = 1", []string{insert}, true, 200, "2 1"},
 		"a foreign version":          {itemTable + "; PRAGMA user_version = 20240131", []string{insert}, true, 200, "20240131 0"},
+		"a final newline":            {completed(itemTable, insert), []string{insert + "\n"}, true, 200, "2 1"},
+		"a trimmed end":              {completed(itemTable, insert+"\n      "), []string{insert}, true, 200, "2 1"},
+		"from CRLF":                  {completed(itemTable, "\r\n"+insert+" \r\n"), []string{"\n" + insert + "\n"}, true, 200, "2 1"},
+		"to CRLF":                    {completed(itemTable, "\n"+insert), []string{"\r\n" + insert + "\r\n"}, true, 200, "2 1"},
+		"a variant has moved":        {completed(itemTable, insert), []string{"SELECT 1", insert + "\n"}, false, 503, "0 1"},
 		"an edit":                    {completed(itemTable, insert), []string{edited, "SELECT 1"}, false, 200, "3 1"},
 		"an edit, strictly":          {completed(itemTable, insert), []string{edited, "SELECT 1"}, true, 503, "0 1"},
 		"an edited script has moved": {completed(itemTable, insert), []string{"SELECT 1", edited}, true, 503, "0 1"},
@@ -128,4 +137,54 @@ func TestDateFunctionsReadATime(t *testing.T) {
 			return nil
 		})
 	})
+}
+
+// A logWatch calls stop when a replica has decided whether it becomes ready.
+type logWatch struct{ stop func() }
+
+func (w logWatch) Write(line []byte) (int, error) {
+	if text := string(line); strings.Contains(text, "not ready") || strings.Contains(text, "listening") {
+		w.stop()
+	}
+	return len(line), nil
+}
+
+// release starts and stops another replica, and returns why it did not become ready.
+func (s *site) release(strict bool, migrations ...string) error {
+	ctx, stop := context.WithTimeout(s.t.Context(), time.Minute)
+	defer stop()
+	a := app.New("f", driver, migrations...)
+	a.StrictMigrations = strict
+	return a.Run(ctx, &service.Options{
+		ID: "r2", HTTP: "127.0.0.1:0", Cluster: []string{s.peer}, Data: s.t.TempDir(), Store: s.dir,
+		Logger: hclog.New(&hclog.LoggerOptions{Output: logWatch{stop}}),
+	}, http.NotFoundHandler())
+}
+
+func TestAReleaseThatWouldTakeTenantsDownIsNotReady(t *testing.T) {
+	s := newSite(t)
+	r, _ := s.run("r1", func(*app.App) {})
+	write := func(script string, tenants ...string) {
+		for _, name := range tenants {
+			r.ok(r.Create(r.Context(), name))
+			status := r.request(name, func(ctx context.Context, t *app.Tenant) error { return t.Write(ctx, exec(script)) })
+			r.want("status", status, 200)
+		}
+	}
+	const edited = itemTable + " -- edited"
+	write(insert, "a", "b", "c")
+	r.wantError(s.release(true, edited), "migration 1 differs")
+	r.wantError(s.release(false, "SELECT 1", itemTable), "migration 2 has already run")
+	r.wantError(s.release(true, itemTable, "ALTER TABLE item ADD COLUMN required TEXT NOT NULL"), "3 of 3 sampled")
+	r.want("the stored version", r.stored("PRAGMA user_version"), 1)
+
+	r.ok(s.release(true, itemTable+"\r\n"))
+	r.ok(s.release(true)) // a rollback
+	write(`UPDATE _tenure_migrations SET sha256 = 'odd'`, "c")
+	r.ok(s.release(true, itemTable))
+
+	const forget = `DELETE FROM _tenure_migrations WHERE number = 1` // the guide's way to replace a migration
+	r.ok(s.release(false, edited, forget))
+	write(forget, "a", "b", "c")
+	r.ok(s.release(true, edited, forget))
 }
