@@ -45,12 +45,21 @@ func New(client *s3.Client, bucket, prefix string) durable.Backend {
 	if prefix = strings.Trim(prefix, "/"); prefix != "" {
 		prefix += "/"
 	}
-	return &backend{client, bucket, prefix}
+	return &backend{client, bucket, prefix, needsCRC(client, bucket)}
 }
 
 type backend struct {
 	client         *s3.Client
 	bucket, prefix string
+	crc            bool // uploads have a CRC32 instead of an MD5
+}
+
+// needsCRC reports whether MD5, which every compatible server accepts, is ruled out. FIPS mode may
+// forbid it, directory buckets refuse it, and R2 refuses it beside the client's own checksum.
+func needsCRC(client *s3.Client, bucket string) bool {
+	directory := strings.HasSuffix(bucket, "--x-s3") || strings.HasSuffix(bucket, "--xa-s3")
+	calculates := client.Options().RequestChecksumCalculation == aws.RequestChecksumCalculationWhenSupported
+	return fips140.Enabled() || directory || calculates
 }
 
 func (b *backend) key(id, name string) *string { return aws.String(b.prefix + id + "/" + name) }
@@ -87,11 +96,10 @@ func (b *backend) Put(ctx context.Context, id, name string, data []byte) error {
 	return err
 }
 
-// putInput adds the checksum that a bucket with Object Lock requires. MD5 is the one that
-// every compatible server accepts, but FIPS mode may forbid it.
+// putInput adds the checksum that a bucket with Object Lock requires.
 func (b *backend) putInput(id, name string, data []byte) *s3.PutObjectInput {
 	input := &s3.PutObjectInput{Bucket: &b.bucket, Key: b.key(id, name), Body: bytes.NewReader(data)}
-	if fips140.Enabled() {
+	if b.crc {
 		input.ChecksumAlgorithm = types.ChecksumAlgorithmCrc32
 	} else {
 		sum := md5.Sum(data)
