@@ -283,12 +283,10 @@ func (f *flags) duration(name, usage string, fallback time.Duration, check func(
 		usage += fmt.Sprintf(" (default %v)", fallback)
 	}
 	f.add(flagRow{name: name, value: "D", usage: usage}, func(text string) error {
-		parsed, err := time.ParseDuration(strings.TrimSpace(text))
-		if err != nil {
+		if err := (*input.Duration)(value).Set(text); err != nil {
 			return invalid(name, strconv.Quote(text), "a duration such as 500ms, 10s or 1m30s")
 		}
-		*value = parsed
-		return check(parsed)
+		return check(*value)
 	})
 	return value
 }

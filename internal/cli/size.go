@@ -8,7 +8,7 @@ import (
 )
 
 // sizePattern requires a unit, because a bare number could mean bytes or MiB.
-var sizePattern = regexp.MustCompile(`^(\d{1,6}(?:\.\d{1,3})?) ?([KMGT])(I?)B?$`)
+var sizePattern = regexp.MustCompile(`^(\d{1,19}(?:\.\d+)?) ?(?:([KMGT])(I?)B?|B)$`)
 
 // parseSize reads a size as Kubernetes writes it, with an optional B and in any case.
 func parseSize(text string) (bytes int64, ok bool) {
@@ -21,10 +21,10 @@ func parseSize(text string) (bytes int64, ok bool) {
 	if m[3] == "I" {
 		unit = 1024
 	}
-	for range strings.Index("KMGT", m[2]) + 1 {
+	for range strings.Index("BKMGT", m[2]) {
 		size *= unit
 	}
-	return int64(size), true
+	return int64(size), size < 1<<62
 }
 
 // size declares a flag of a number of bytes.

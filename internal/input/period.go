@@ -1,6 +1,7 @@
 package input
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"regexp"
@@ -20,6 +21,8 @@ var (
 	}
 	capitalM     = regexp.MustCompile(`(\d+) ?M\b`)
 	likelyMonths = regexp.MustCompile(`^([12]?\d|36)m$`)
+	// monthsInDate matches minutes that follow years, or that precede weeks or days.
+	monthsInDate = regexp.MustCompile(`(?i)\d ?y[a-z]*[ ,]*(\d+) ?m(?:$|[^a-z])|(\d+) ?m[ ,]*\d+ ?[wd]`)
 )
 
 // Period parses a positive length of time, such as 30d, 1h30m, "12 hours" or 1y. A month has
@@ -32,7 +35,15 @@ func Period(text string) (time.Duration, bool) {
 // PeriodWarning returns a warning if [Period] reads minutes where the user may mean months.
 // Otherwise it returns "".
 func PeriodWarning(text string) string {
-	return minutesWarning(likelyMonths, strings.TrimSpace(text))
+	return cmp.Or(minutesWarning(likelyMonths, strings.TrimSpace(text)), dateWarning(text))
+}
+
+func dateWarning(text string) string {
+	m := monthsInDate.FindStringSubmatch(text)
+	if m == nil {
+		return ""
+	}
+	return fmt.Sprintf("%sm means %[1]s min; for months, write %[1]smo", m[1]+m[2])
 }
 
 func minutesWarning(pattern *regexp.Regexp, text string) string {

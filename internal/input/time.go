@@ -28,7 +28,7 @@ func Time(field, text string, now time.Time) (time.Time, error) {
 func TimeWarning(text string, now time.Time) string {
 	at, ok := parseWallClock(text, now)
 	if !ok {
-		return minutesWarning(capitalM, text)
+		return cmp.Or(minutesWarning(capitalM, text), dateWarning(text))
 	}
 	_, offset := at.Zone()
 	for _, nearby := range []time.Time{at.Add(-day), at.Add(day)} {
@@ -50,7 +50,10 @@ var (
 	hourOffset = regexp.MustCompile(`:\d\d(?:\.\d+)?(?:[AP]M)? ?[+-]\d\d$`)
 	// namedMonth matches a date as date(1) and HTTP write it. The year can follow the time.
 	namedMonth = regexp.MustCompile(`^(?:[A-Z]{3},? )?(?:([A-Z]{3} \d\d?)|(\d\d?) ([A-Z]{3})),?(.*?) (\d{4})\b,?(.*)$`)
-	clocks     = []string{time.TimeOnly, "15:04", "3:04:05PM", "3:04PM", "3PM"}
+	// weekday matches the start of a time of systemctl, and yearless a time of journalctl.
+	weekday  = regexp.MustCompile(`^(?:MON|TUE|WED|THU|FRI|SAT|SUN),? (\d{4}-)`)
+	yearless = regexp.MustCompile(`^[A-Z]{3} \d\d? [\d:.]+:[\d.]+$`)
+	clocks   = []string{time.TimeOnly, "15:04", "3:04:05PM", "3:04PM", "3PM"}
 )
 
 func parseTime(text string, now time.Time) (time.Time, bool) {
@@ -70,6 +73,14 @@ func parseTime(text string, now time.Time) (time.Time, bool) {
 func parseWallClock(text string, now time.Time) (time.Time, bool) {
 	text = strings.Join(strings.Fields(strings.ToUpper(text)), " ")
 	text = strings.NewReplacer(" AM", "AM", " PM", "PM", "/", "-").Replace(text)
+	text = weekday.ReplaceAllString(text, "$1")
+	if yearless.MatchString(text) {
+		at, ok := parseWallClock(fmt.Sprint(text, " ", now.Year()), now)
+		if at.After(now.AddDate(0, 1, 0)) { // a nearer time is a mistake, and not from last year
+			at = at.AddDate(-1, 0, 0)
+		}
+		return at, ok
+	}
 	text, zone := cutZone(numericDate(text), now)
 	now = now.In(zone)
 	today, yesterday := now.Format(time.DateOnly), now.AddDate(0, 0, -1).Format(time.DateOnly)

@@ -19,7 +19,9 @@ func TestTimeAsOtherProgramsPrintIt(t *testing.T) {
 	for text, want := range map[string]string{
 		"2026-01-31 03:12:00.123456+00":        "01-31 03:12:00.123456", // psql
 		"2026-01-31 03:12:00-05":               "01-31 08:12:00",
-		"Sat Jan 31 03:12:00 UTC 2026":         "01-31 03:12:00", // date
+		"Sat 2026-01-31 03:12:00 CET":          "01-31 02:12:00",   // systemctl
+		"Jan 31 03:12:00.5":                    "01-31 02:12:00.5", // journalctl
+		"Sat Jan 31 03:12:00 UTC 2026":         "01-31 03:12:00",   // date
 		"Tue Feb  3 03:12:00 PM CET 2026":      "02-03 14:12:00",
 		"Sat 31 Jan 2026 03:12:00 AM +03":      "01-31 00:12:00",
 		"Sat Jan 31 03:12:00 2026 +0200":       "01-31 01:12:00", // git
@@ -75,6 +77,25 @@ func TestPeriod(t *testing.T) {
 		}
 		if warning := PeriodWarning(text); (warning != "") != (text == "6m") {
 			t.Errorf("%q has the warning %q", text, warning)
+		}
+	}
+}
+
+func TestMinutesWithinADateGetAWarning(t *testing.T) {
+	for text, want := range map[string]bool{"1y6m": true, "1 year, 6 m": true, "6m15d": true, "1y6M2d": true, "1y6mo": false, "1y6min": false, "1d6m": false, "6m15s": false} {
+		for _, warning := range []string{PeriodWarning(text), TimeWarning(text+" ago", berlin(t))} {
+			if strings.HasSuffix(warning, "write 6mo") != want {
+				t.Errorf("%q has the warning %q", text, warning)
+			}
+		}
+	}
+}
+
+func TestDuration(t *testing.T) {
+	for text, want := range map[string]string{"5min": "5m0s", "1 hour": "1h0m0s", "0": "0s", "-1s": "-1s", "5": "", "-5min": "", "5M": ""} {
+		var d Duration
+		if err := d.Set(text); (err != nil) != (want == "") || err == nil && d.String() != want {
+			t.Errorf("%q: got %v, %v", text, &d, err)
 		}
 	}
 }
