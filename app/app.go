@@ -85,7 +85,7 @@ func (a *App) HandleCreate(tenant func(*http.Request) string) http.Handler {
 		switch err := a.Create(req.Context(), name); {
 		case err == nil:
 			w.WriteHeader(http.StatusNoContent)
-		case errors.Is(err, tenure.ErrUnavailable), errors.Is(err, tenure.ErrFenced), errors.Is(err, fleet.ErrClosed):
+		case errors.Is(err, tenure.ErrUnavailable), errors.Is(err, tenure.ErrFenced), errors.Is(err, fleet.ErrClosed), errors.As(err, new(*fleet.ElsewhereError)):
 			w.Header().Set("Retry-After", "1")
 			http.Error(w, r.fleet.ErrorText(name, req.Pattern, fleet.Unknown, err), http.StatusServiceUnavailable)
 		case errors.Is(err, tenure.ErrInvalid), errors.Is(err, fleet.ErrNoTenant):

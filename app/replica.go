@@ -156,6 +156,7 @@ func (r *replica) start(cacheDir string, join func(fleet.Config[*database]) (*fl
 		register(r)
 	}
 	r.fleet.Handle(nil, nil) // the fleet learns from this call that the replica serves HTTP
+	r.fleet.Calls(nil)       // and from this one, that it serves calls
 	r.app.live.Store(r)
 	return nil
 }

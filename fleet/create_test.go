@@ -181,3 +181,18 @@ func TestWithdrawnOrderErasesNothing(t *testing.T) {
 		v.expect(all[0], "account")
 	})
 }
+
+func TestCreateWaitsForAReplicaThatIsStarting(t *testing.T) {
+	callTest(t, func(t *testing.T, c *callFleet) {
+		var store registry
+		first, starting := c.join("r1", true, store.configure), c.join("r2", false, store.configure)
+		name := "t"
+		for first.Create(t.Context(), name) == nil { // until r2 is responsible
+			name += "t"
+		}
+		time.AfterFunc(time.Second, func() { starting.Close() })
+		if err := first.Create(t.Context(), name); err != nil || !store.has(name) {
+			t.Errorf("Create has not waited until a replica serves it: %v", err)
+		}
+	})
+}

@@ -72,10 +72,16 @@ func (f *Fleet[T]) invokeBuiltin(ctx context.Context, c invocation) (Outcome, er
 		return NotExecuted, fmt.Errorf("replica %s has no built-in method %.64q: %w", f.cfg.Replica, c.method, errors.ErrUnsupported)
 	}
 	call.Serve = func(context.Context, T, *holder.Lease) error { return nil }
+	var referral error // to a replica that did not serve calls at the last attempt
 	if !c.received {
 		call.Forward = func(ctx context.Context, to Hop) (Outcome, error) {
+			referral = nil
 			if !f.servesBuiltins(to) {
-				return Done, to.to
+				referral = to.to
+				if f.mayServeBuiltinsSoon(to) {
+					return NotExecuted, nil
+				}
+				return Done, referral
 			}
 			_, outcome, err := f.forwardCall(ctx, to, c)
 			if _, final := err.(*CallError); final { // Route must not retry the other replica's result
@@ -84,7 +90,20 @@ func (f *Fleet[T]) invokeBuiltin(ctx context.Context, c invocation) (Outcome, er
 			return outcome, err
 		}
 	}
-	return f.Route(ctx, call)
+	outcome, err := f.Route(ctx, call)
+	if outcome == NotExecuted && referral != nil {
+		return Done, referral
+	}
+	return outcome, err
+}
+
+// mayServeBuiltinsSoon reports whether another replica may be between Join and Calls. It probably
+// runs the same program as this one.
+func (f *Fleet[T]) mayServeBuiltinsSoon(to Hop) bool {
+	f.mu.Lock()
+	servesCalls := f.attrs.Has(callsAttr)
+	f.mu.Unlock()
+	return servesCalls && read(f, func(t *state.Table) bool { return t.Peer(to.ID()).Deletes() })
 }
 
 func (f *Fleet[T]) servesBuiltins(to Hop) bool {
