@@ -3,7 +3,7 @@ import { setMaxListeners } from "node:events";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { Database, type Transaction } from "./database.js";
 import { CallError, encode, logError, messageOf } from "./errors.js";
-import { Handler } from "./handler.js";
+import { type Ending, Handler } from "./handler.js";
 import { Jobs, type Start } from "./jobs.js";
 import type { Connection } from "./socket.js";
 import type { Tenant } from "./tenant.js";
@@ -132,7 +132,10 @@ export class Cell {
    * unhandled rejection before the next turn of the event loop, also through async functions.
    */
   #awaitReport(error: unknown, durable: Promise<void>): void {
-    context.getStore()?.handler?.rolledBack(error, durable);
+    const { handler, request } = context.getStore() ?? {};
+    handler?.rolledBack(error, durable);
+    // A stream that has closed discards the error of its code.
+    if (request?.ended) logError("a write rolled back after its handler had returned", { tenant: this.name }, error);
     this.reported = durable.catch(() => {}).then(() => nextTurn());
     this.#hold(this.reported);
   }
@@ -166,8 +169,8 @@ export class Cell {
   }
 
   /** fetch takes the request's body too, to recognize the errors that it causes. */
-  fetch(request: Request, body: Uint8Array, exchange: Exchange): Promise<Response> {
-    const handler = new Handler(request, body);
+  fetch(request: Request, body: Uint8Array, exchange: Exchange, ending?: Ending): Promise<Response> {
+    const handler = new Handler(request, body, ending);
     handler.watchBody(request);
     return this.respond(async (tenant) => checkResponse("fetch", await tenant.fetch(request)), handler, exchange);
   }

@@ -51,3 +51,18 @@ export function encode(field: string, value: unknown): string {
   if (size >= maxJSONBytes) throw new InvalidError(field, `of ${size} bytes`, "less than 1 MiB of JSON");
   return text;
 }
+
+const disconnects = [
+  "ECONNRESET",
+  "EPIPE",
+  "ERR_INVALID_STATE", // of a write to a cancelled ReadableStream
+  "ERR_STREAM_PREMATURE_CLOSE",
+  "ERR_STREAM_DESTROYED",
+  "ERR_STREAM_UNABLE_TO_PIPE",
+];
+
+/** isDisconnect recognizes the errors that follow from a closed connection. */
+export function isDisconnect(error: unknown): boolean {
+  const { code, name } = Object(error) as { code?: string; name?: string };
+  return disconnects.includes(String(code)) || name === "AbortError";
+}

@@ -1,8 +1,11 @@
 // This file decides whether an exception is the fault of the client, of another tenant or of the app.
-import { CallError, InvalidError } from "./errors.js";
+import { CallError, InvalidError, isDisconnect } from "./errors.js";
 
 /** A Rollback is pending until its write's promise rejects, and uncaught if the handler then throws its error. */
 type Rollback = { error: unknown; pending: boolean; uncaught: boolean };
+
+/** An Ending says why a response is incomplete: the client reads no more, or its body has failed. */
+export type Ending = { cancelled?: boolean; failure?: { error: unknown } };
 
 /** A Handler is one run of a request's handler, a WebSocket's handler, a method, a job or admit. */
 export class Handler {
@@ -11,21 +14,33 @@ export class Handler {
   /** inputErrors has the errors with which the request's json and formData have failed. */
   readonly inputErrors = new Set<unknown>();
   readonly #rollbacks: Rollback[] = [];
+  readonly #writeErrors = new WeakSet<object>();
   #ended = false;
 
   /** input is the body or the message that the client has sent. */
   constructor(
     readonly request?: Request,
     readonly input?: string | Uint8Array,
+    readonly ending: Ending = {},
   ) {}
 
   /** rolledBack records a write's error. Its promise rejects after durable has settled. */
   rolledBack(error: unknown, durable: Promise<void>): void {
+    this.#writeErrors.add(Object(error));
     if (this.#ended) return;
     const rollback = { error, pending: true, uncaught: false };
     this.#rollbacks.push(rollback);
     const deliver = () => (rollback.pending = false);
     durable.then(deliver, deliver);
+  }
+
+  /**
+   * isEndOfResponse reports whether an error only repeats that the response is incomplete. That of
+   * a write never does, because other output may have confirmed the write.
+   */
+  isEndOfResponse(error: unknown): boolean {
+    if (!(error instanceof Object) || this.#writeErrors.has(error)) return false;
+    return error === this.ending.failure?.error || (!!this.ending.cancelled && isDisconnect(error));
   }
 
   threw(error: unknown): void {
@@ -63,6 +78,7 @@ export class Handler {
 
   /** refusalFor returns the response to an exception that does not indicate a defect. */
   refusalFor(error: unknown): Response | undefined {
+    if (this.isEndOfResponse(error)) return refuse(503, "the request was cancelled");
     if (error instanceof InvalidError) return refuse(400, error.message);
     if (this.inputErrors.has(error)) return refuse(400, (error as Error).message);
     if (error instanceof SyntaxError) return this.#refusalForSyntax(error);

@@ -3,8 +3,11 @@ import { AsyncResource } from "node:async_hooks";
 import type { IncomingMessage, ServerResponse } from "node:http";
 import { pipeline } from "node:stream/promises";
 import { InvalidError } from "./errors.js";
+import type { Ending } from "./handler.js";
 
 export const header = (req: IncomingMessage, name: string): string => String(req.headers[`tenure-${name}`] ?? "");
+
+const clientLeft = () => new DOMException("the client reads no more", "AbortError");
 
 /** toRequest leaves out the headers of the protocol. */
 export function toRequest(req: IncomingMessage, init: RequestInit = {}, target = req.url): Request {
@@ -43,6 +46,7 @@ export async function send(
   response: Response,
   orders: Record<string, string | string[]> = {},
   gate?: () => unknown,
+  ending: Ending = {},
 ): Promise<void> {
   const fetched = response.type !== "default"; // fetch has decoded the body
   const head = res.req.method === "HEAD";
@@ -55,7 +59,8 @@ export async function send(
   }
   res.writeHead(response.status, orders);
   const { body } = response;
-  if (head) body?.cancel().catch(() => {}); // Node.js would discard it without backpressure, even an endless one
+  ending.cancelled ||= head;
+  if (head) body?.cancel(clientLeft()).catch(() => {}); // Node.js would discard it without backpressure, even an endless one
   if (head || !body) return void res.end();
   // A body that is ready leaves with its headers, so that the host does not take it for a stream.
   // On Node.js 22 and 24, res.cork would put the end of a chunked body before its chunks.
@@ -64,15 +69,16 @@ export async function send(
   res.flushHeaders();
   const flush = setImmediate(() => socket?.uncork());
   const reader = body.getReader();
-  const cancel = AsyncResource.bind(() => void reader.cancel().catch(() => {})); // it runs the tenant's code
+  const cancel = AsyncResource.bind(
+    () => void reader.cancel(res.writableFinished ? undefined : clientLeft()).catch(() => {}),
+  ); // it runs the tenant's code
   res.once("close", cancel); // also while it waits for a piece
   // A rollback can fail the stream while a piece that confirms the write waits at the gate.
-  let failed = false;
-  reader.closed.catch(() => (failed = true));
+  reader.closed.catch((error) => (ending.failure = { error }));
   await pipeline(async function* () {
     for (let piece = await reader.read(); !piece.done; piece = await reader.read()) {
       await gate?.();
-      if (!failed) yield piece.value; // otherwise the next read throws the stream's error
+      if (!ending.failure) yield piece.value; // otherwise the next read throws the stream's error
     }
     await gate?.();
     clearImmediate(flush);

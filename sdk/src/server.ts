@@ -7,21 +7,14 @@ import { WebSocketServer } from "ws";
 import { Cell, context, type Exchange, setHost } from "./cell.js";
 import { connect, jobHeaders } from "./client.js";
 import { Database, rehearse } from "./database.js";
-import { logError, maxJSONBytes, messageOf } from "./errors.js";
-import { Handler } from "./handler.js";
+import { isDisconnect, logError, maxJSONBytes, messageOf } from "./errors.js";
+import { type Ending, Handler } from "./handler.js";
 import { header, readBody, send, toRequest } from "./http.js";
 import type { Start } from "./jobs.js";
 import type { Tenant } from "./tenant.js";
 import { startWatchdog } from "./watchdog.js";
 import { WebSocketWire } from "./wire.js";
 
-const disconnects = [
-  "ECONNRESET",
-  "EPIPE",
-  "ERR_STREAM_PREMATURE_CLOSE",
-  "ERR_STREAM_DESTROYED",
-  "ERR_STREAM_UNABLE_TO_PIPE",
-];
 const status = (code: number) => new Response(null, { status: code });
 const decoded = (req: IncomingMessage, name: string) => decodeURIComponent(header(req, name));
 const reopen = (res: ServerResponse) => send(res, status(409), { "Tenure-Then": "reopen" });
@@ -59,6 +52,7 @@ export function serve(Class: typeof Tenant): void {
 function containErrors(): void {
   const contain = (error: unknown) => {
     const origin = context.getStore();
+    if (origin?.handler?.isEndOfResponse(error)) return;
     if (origin?.cell) return origin.cell.fail(error);
     if (origin) return logError("work that admit started has failed", {}, error);
     logError("exiting after an error outside any tenant", {}, error);
@@ -83,8 +77,7 @@ function noteOutsideCalls(hostSocket: string): void {
 }
 
 function recover(res: ServerResponse, error: unknown, handler = new Handler()): void {
-  const { code, name } = Object(error) as { code?: string; name?: string };
-  if (res.destroyed && (disconnects.includes(String(code)) || name === "AbortError")) return; // the host has disconnected
+  if (res.destroyed && isDisconnect(error)) return; // the host has disconnected
   logError("a request failed", { tenant: decoded(res.req, "tenant"), call: header(res.req, "control") }, error);
   if (res.headersSent) return void res.destroy();
   for (const name of res.getHeaderNames()) res.removeHeader(name);
@@ -110,7 +103,10 @@ class Server {
     const name = decoded(req, "tenant");
     switch (call) {
       case "hello":
-        return send(res, status(204), { "Tenure-Protocol": "1", "Tenure-Features": "admit, call, create, keep-alive, rehearse" });
+        return send(res, status(204), {
+          "Tenure-Protocol": "1",
+          "Tenure-Features": "admit, call, create, keep-alive, rehearse",
+        });
       case "rehearse":
         return send(res, status(204), this.#rehearse(decoded(req, "database")));
       case "admit":
@@ -192,12 +188,15 @@ class Server {
     res: ServerResponse,
   ): Promise<void> {
     const exchange: Exchange = {};
+    const ending: Ending = {};
     const cancel = new AbortController();
     const abort = () => cell.run(() => cancel.abort()); // a listener that throws belongs to the tenant
     cell.signal.addEventListener("abort", abort);
     res.once("close", () => {
       cell.signal.removeEventListener("abort", abort);
-      if (!res.writableFinished) abort();
+      if (res.writableFinished) return;
+      ending.cancelled = true;
+      abort();
     });
     let response = status(204);
     if (call === "job") {
@@ -207,7 +206,7 @@ class Server {
     } else if (call === "") {
       const request = toRequest(req, { body: body.length ? body : null, signal: cancel.signal });
       this.#requests.set(res, request);
-      response = await cell.fetch(request, body, exchange);
+      response = await cell.fetch(request, body, exchange, ending);
     } else if (call !== "alarm") {
       response = status(501);
     }
@@ -219,10 +218,11 @@ class Server {
       ...(exchange.erase && { "Tenure-Then": "erase" }),
     };
     const known = cell.gate; // these headers report its jobs
-    await send(res, response, orders, async () => {
+    const gate = async () => {
       await (cell.gate === known ? cell.reported : cell.gate);
       cell.signal.throwIfAborted();
-    });
+    };
+    await send(res, response, orders, gate, ending);
   }
 
   async upgrade(req: IncomingMessage, res: ServerResponse, head: Buffer): Promise<void> {

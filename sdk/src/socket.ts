@@ -26,6 +26,8 @@ export interface Wire {
   /** close follows the unsent frames. abort does not wait for them. */
   close(code: number, reason?: string): void;
   abort(code: number): void;
+  /** busy reports a running handler, until its result is called. */
+  busy?(): () => void;
 }
 
 const maxReasonBytes = 123; // of a close frame
@@ -108,7 +110,9 @@ export class Connection implements Socket {
     return (this.#events = this.#events.then(async () => {
       if (this.#cell.signal.aborted) return;
       const work = async (tenant: Tenant) => void (await event(tenant));
+      const done = this.#wire.busy?.();
       const refusal = await this.#cell.respond(work, new Handler(this.request, message));
+      done?.();
       if (refusal) await this.#refuse(refusal);
     }));
   }

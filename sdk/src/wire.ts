@@ -17,6 +17,8 @@ export const tickMs = 10_000;
 const pingAtTick = 2;
 const deadAtTick = 7;
 
+const busyEveryMs = 500; // shorter than any useful --socket-idle
+
 /** A WebSocketWire is the Wire to a real client. */
 export class WebSocketWire implements Wire {
   readonly #ws: WebSocket;
@@ -70,6 +72,15 @@ export class WebSocketWire implements Wire {
   async drained(): Promise<boolean> {
     if (this.#unsent > drainedBytes) await new Promise<void>((resolve) => this.#waiting.push(resolve));
     return this.#ws.readyState === this.#ws.OPEN && !this.#socket.destroyed;
+  }
+
+  /** busy tells the host that the socket is not idle. Clients ignore a pong that they have not asked for. */
+  busy(): () => void {
+    const timer = setInterval(() => {
+      if (this.#ws.readyState === this.#ws.OPEN) this.#ws.pong("busy");
+      else clearInterval(timer);
+    }, busyEveryMs);
+    return () => clearInterval(timer);
   }
 
   /** close waits for unsent frames, because ws would give them only 30 s. */

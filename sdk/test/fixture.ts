@@ -32,6 +32,19 @@ const blocks: Record<string, (user: User) => unknown> = {
 let spinInSharedTimer = false;
 setInterval(() => spinInSharedTimer && (console.log("spinning"), spin()), 50).unref();
 
+/** Each of these writes to a response without handling its rejection. */
+const writers: Record<string, (to: WritableStream, signal: AbortSignal, user: User) => Promise<unknown>> = {
+  pipe: (to) => new ReadableStream().pipeTo(to),
+  signal: (_, signal) => delay(1e6, 0, { signal }),
+  close: (to, signal) =>
+    once(signal, "abort")
+      .then(() => delay(10))
+      .then(() => to.close()),
+  upstream: (to) => new ReadableStream({ pull: () => delay(10).then(boom) }).pipeTo(to),
+  defect: (_, signal) => once(signal, "abort").then(boom),
+  rollback: (_, signal, user) => once(signal, "abort").then(() => user.write(() => signal.throwIfAborted())),
+};
+
 const router = new Hono<{ Bindings: User }>()
   .basePath("/:user")
   .get("/", async (c) => {
@@ -95,6 +108,11 @@ const router = new Hono<{ Bindings: User }>()
   .post("/signal", (c) => {
     c.req.raw.signal.addEventListener("abort", () => console.log("signal aborted"));
     return new Response(new ReadableStream());
+  })
+  .post("/writer/:how", (c) => {
+    const { readable, writable } = new TransformStream();
+    void writers[c.req.param("how")]!(writable, c.req.raw.signal, c.env).finally(() => console.log("writer ended"));
+    return new Response(readable);
   })
   .post("/gc", async (c) => (gc!(), await delay(10), gc!(), c.text("ok")))
   .post("/bytes/:count", (c) => c.text("x".repeat(Number(c.req.param("count")))))
@@ -162,6 +180,7 @@ class User extends Tenant {
 
   async webSocketMessage(socket: Socket, data: string) {
     if (data === "unawaited") return (void this.rollBack(), socket.send("saved"));
+    if (data === "think") return delay(2000);
     if (data === "history") {
       for (let i = 0; i < 64 && (await drained(socket)); i++) socket.send(new Uint8Array(1 << 20));
       return socket.close();

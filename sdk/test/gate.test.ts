@@ -244,3 +244,26 @@ it("keeps the bad JSON of an outside service from the client", async (t) => {
   assert.deepEqual([response.statusCode, await text(response)], [500, "internal error\n"]);
   bench.passed = true;
 });
+
+for (const how of ["pipe", "signal", "close", "upstream", "defect", "rollback"]) {
+  it(`reopens after an incomplete response only for another error: ${how}`, async (t) => {
+    const { bench, app, send, withheld } = await start(t);
+    const stream = (await send("POST", `/a/writer/${how}`)).on("error", () => {});
+    if (how !== "upstream") stream.destroy();
+    if (how === "rollback") {
+      (await withheld("/sync")).writeHead(204).end();
+      await until(() => app.log.includes("a write rolled back after its handler had returned"));
+    }
+    await until(() => app.log.includes("writer ended"));
+    assert.equal((await send("POST", "/a/url")).statusCode, ["defect", "rollback"].includes(how) ? 409 : 200);
+    bench.passed = true;
+  });
+}
+
+it("tells the host that a socket's handler is running", { timeout: 60_000 }, async (t) => {
+  const { bench, socket } = await start(t);
+  const { ws } = await socket();
+  ws.send("think");
+  assert.equal(String(await once(ws, "pong")), "busy");
+  bench.passed = true;
+});
