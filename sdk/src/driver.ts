@@ -18,6 +18,12 @@ export function openFile(path: string): SQLite.Database {
     return new SQLite(path, { fileMustExist: true });
   } catch (cause) {
     if (!isAddonError(cause)) throw cause;
+    if (String(cause).includes("GLIBC") && driverVersion() >= 13) {
+      throw new Error(
+        'better-sqlite3 13 needs glibc 2.34; use a newer system, or run "npm install better-sqlite3@12"',
+        { cause },
+      );
+    }
     const fix = supports13 ? "npm install better-sqlite3@13" : "npm rebuild better-sqlite3";
     throw new Error(`better-sqlite3 has no addon for ${node}; run "${fix}"`, { cause });
   }
