@@ -133,6 +133,10 @@ type Config[T any] struct {
 	// uses all of it. It does not apply to a deletion, a reopening, hung work, or a lost lease
 	// or store. Give all replicas the same value.
 	Grace time.Duration
+	// SocketIdle is how long after its last call of [BeforeSend] a WebSocket counts as idle. A
+	// tenant moves as soon as only idle WebSockets remain, and their clients must reconnect.
+	// With 0, a WebSocket is never idle, and uses all of Grace.
+	SocketIdle time.Duration
 	// OpenTimeout limits Open, by cancelling its context. If Open has not returned
 	// Patience later, the lease expires and another replica gets the tenant.
 	// 0 is DefaultOpenTimeout.
@@ -202,6 +206,9 @@ func (c Config[T]) validate() (Config[T], error) {
 	}
 	if c.Grace < 0 || c.Grace > maxGrace {
 		return c, &tenure.InvalidError{Field: "grace", Value: c.Grace.String(), Bound: fmt.Sprintf("from 0s to %v", maxGrace)}
+	}
+	if c.SocketIdle < 0 {
+		return c, &tenure.InvalidError{Field: "socket_idle", Value: c.SocketIdle.String(), Bound: "at least 0s"}
 	}
 	c.HungAfter = cmp.Or(c.HungAfter, max(DefaultHungAfter, c.Grace))
 	c.MaxOpening = cmp.Or(c.MaxOpening, DefaultMaxOpening)

@@ -55,6 +55,9 @@ func (f *Fleet[T]) initPeers(ctx context.Context) {
 		Local: &p.local, Transport: cfg.Transport, Replica: cfg.Replica, Addr: cfg.Addr, Version: cfg.Version, Gateway: cfg.Open == nil,
 		Patience: cfg.Patience, TTL: cfg.TTL, Drained: drained, Inject: cfg.Propagator.Inject,
 	}
+	p.proxy.Streams = httpproxy.Streams{Emptied: f.drained, SocketIdle: cfg.SocketIdle, Cut: func(route string) {
+		cfg.Logger.Warn("cancelled a forwarded stream to shut down", "route", route)
+	}}
 	f.attrs.Set(advertAttr, string(p.advert))
 }
 

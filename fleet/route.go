@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"strings"
 	"time"
 
 	"example.com/tenure"
@@ -62,7 +63,12 @@ func (c *Call[T]) serve(ctx context.Context, t T, request *local.Request[T]) err
 	if c.exchange == nil {
 		return c.Serve(ctx, t, request.Lease())
 	}
-	return c.exchange.Serve(ctx, request, func(w http.ResponseWriter, r *http.Request) error { return c.handler(w, r, t) })
+	return c.exchange.Serve(ctx, request, func(w http.ResponseWriter, r *http.Request) error {
+		if upgrade := r.Header["Upgrade"]; len(upgrade) > 0 && strings.EqualFold(upgrade[0], "websocket") {
+			request.MarkSocket()
+		}
+		return c.handler(w, r, t)
+	})
 }
 
 func (c *Call[T]) forwards() bool {

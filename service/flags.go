@@ -32,6 +32,9 @@ func Parse() *Options {
 // invalid variable.
 func (o *Options) Parse(flags *flag.FlagSet, args []string) error {
 	o.AddFlags(flags)
+	later := flag.NewFlagSet("", flag.ContinueOnError)
+	later.Var((*input.Duration)(&o.SocketIdle), "socket-idle", "`duration` without a message after which a WebSocket does not wait for --grace")
+	o.declare(flags, later)
 	return flags.Parse(args)
 }
 
@@ -57,7 +60,7 @@ func (o *Options) AddFlags(flags *flag.FlagSet) {
 	cluster := &list[string]{items: &o.Cluster, parse: func(addr string) (string, error) { return addr, nil }}
 	own.Var(cluster, "cluster", "standalone nodes as `HOST:PORT,...`, instead of --peers")
 	own.StringVar(&o.Bootstrap, "bootstrap", o.Bootstrap, "`auto|manual`: whether empty voters create a cluster or wait for 'tenure init'"+ifEmpty(o.Bootstrap, " (default manual beyond loopback)"))
-	own.DurationVar(&o.TTL, "ttl", o.TTL, "lease TTL; 0 keeps the program's, which is 10s by default")
+	own.Var((*input.Duration)(&o.TTL), "ttl", "`duration` of a lease; 0 keeps the program's, which is 10s by default")
 	own.StringVar(&o.Data, "data", o.Data, "data `directory`; a voter's node uses DATA/node-ID"+ifEmpty(o.Data, " (default SERVICE-data)"))
 	own.StringVar(&o.Store, "store", o.Store, "`directory or URL` of the tenants' data, shared by all replicas"+ifEmpty(o.Store, " (default DATA/store)"))
 	own.StringVar(&o.HTTPSCert, "https-cert", o.HTTPSCert, "certificate `file` (PEM) for the service's clients, which then use HTTPS at --http; reloaded when it changes")
@@ -70,12 +73,13 @@ func (o *Options) AddFlags(flags *flag.FlagSet) {
 	own.BoolVar(&o.TLS.Migrate, "tls-migrate", o.TLS.Migrate, "also accept and dial plain text; only while migrating to TLS")
 	own.BoolVar(&o.Insecure, insecureFlag, o.Insecure, "use plain text on any address; anyone who connects to a node has every right")
 	own.BoolVar(&o.Affinity, "affinity", o.Affinity, "move tenants to the replicas that receive their requests; for a load balancer that hashes the tenant")
-	own.DurationVar(&o.ShutdownDelay, "shutdown-delay", o.ShutdownDelay, "time between becoming unready and draining, for load balancers")
+	own.Var((*input.Duration)(&o.ShutdownDelay), "shutdown-delay", "`duration` between becoming unready and draining, for load balancers")
 	o.defaultTimeout = o.ShutdownTimeout == 0
-	own.DurationVar(&o.ShutdownTimeout, "shutdown-timeout", cmp.Or(o.ShutdownTimeout, defaultShutdownTimeout), "`duration` that the whole shutdown may take; --grace adds to the default")
+	o.ShutdownTimeout = cmp.Or(o.ShutdownTimeout, defaultShutdownTimeout)
+	own.Var((*input.Duration)(&o.ShutdownTimeout), "shutdown-timeout", "`duration` that the whole shutdown may take; --grace adds to the default")
 	timeout := own.Lookup("shutdown-timeout")
 	timeout.Value = defaulted{timeout.Value.(flag.Getter), &o.defaultTimeout}
-	own.DurationVar(&o.Grace, "grace", o.Grace, "time for a tenant's running requests, streams and jobs to finish before a shutdown or a rebalancing moves it (at least 4s)")
+	own.Var((*input.Duration)(&o.Grace), "grace", "`duration` for a tenant's running requests, streams and jobs to finish before a shutdown or a rebalancing moves it (at least 4s)")
 	own.BoolVar(&o.Verbose, "verbose", o.Verbose, "log at debug level")
 	own.BoolVar(&o.LogJSON, "log-json", o.LogJSON, "log in JSON")
 	o.declare(flags, own)

@@ -92,6 +92,9 @@ type Options struct {
 	// Grace, if not 0, sets fleet.Config.Grace: how long a shutdown or a rebalancing waits
 	// for a tenant's running requests, streams and jobs.
 	Grace time.Duration
+	// SocketIdle, if not 0, sets fleet.Config.SocketIdle: after how long without a message a
+	// WebSocket no longer delays a move.
+	SocketIdle time.Duration
 
 	// Logger replaces the default, which writes to standard error: the replica's
 	// lifecycle, and the warnings of the node and the fleet.
@@ -159,6 +162,8 @@ func (o *Options) checkDurations() error {
 	switch {
 	case o.TTL != 0 && tenure.ValidateTTL(o.TTL, tenure.MaxTTL) != nil:
 		return invalid("--ttl", o.TTL.String(), fmt.Sprintf("whole milliseconds from %v to %v", tenure.MinTTL, tenure.MaxTTL))
+	case o.SocketIdle < 0:
+		return invalid("--socket-idle", o.SocketIdle.String(), "at least 0s")
 	case o.Grace < 0:
 		return invalid("--grace", o.Grace.String(), "at least 0s")
 	case o.ShutdownTimeout < time.Second:

@@ -258,6 +258,7 @@ func Join[T any](ctx context.Context, r *Replica, cfg fleet.Config[T]) (*fleet.F
 	cfg.TTL, cfg.Logger = cmp.Or(o.TTL, cfg.TTL), cmp.Or(cfg.Logger, r.partLog)
 	cfg.MaxRunning, cfg.Affinity = cmp.Or(cfg.MaxRunning, fleet.AutoRunning), cfg.Affinity || o.Affinity
 	cfg.Grace = cmp.Or(o.Grace, cfg.Grace)
+	cfg.SocketIdle = cmp.Or(o.SocketIdle, cfg.SocketIdle)
 	if cfg.Check == nil {
 		cfg.Check = r.store.Check
 	}

@@ -24,7 +24,8 @@ var hostVerb = verb{
 Starts a node and the command, which serves HTTP on the Unix socket in TENURE_SOCKET.
 The host opens tenants on demand, forwards each request to its tenant's replica, and
 responds only while it holds the lease. Each tenant has a durable SQLite database and
-an alarm. docs/guides/host.md describes the protocol. Linux only.
+an alarm. docs/guides/host.md describes the protocol. It needs Linux, or macOS for
+development.
 
 SIGTERM and SIGINT hand the tenants over, and then stop the command. If the command
 exits or freezes, the host releases its leases and exits with code 1.

@@ -32,6 +32,7 @@ type request struct {
 	sent         time.Time // when a stream sent its last piece; zero for other requests
 	older, newer *request
 
+	socket    atomic.Bool                     // the client has asked for a WebSocket
 	callsHeld atomic.Pointer[<-chan struct{}] // see HoldCalls
 }
 
@@ -130,11 +131,12 @@ func (a *admission) hurryAtEndOf(match func(*request) bool, timer *time.Timer) {
 	a.recheck = timer
 }
 
-// noteSent records that a stream has sent a piece. isStream makes r a stream.
+// noteSent records that a stream has sent a piece. isStream makes r a stream. The last
+// words of a cancelled one do not count.
 func (a *admission) noteSent(r *request, isStream bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if isStream || !r.sent.IsZero() {
+	if r.sent.IsZero() && isStream || !r.sent.IsZero() && r.ctx.closeCause() == nil {
 		r.sent = time.Now()
 	}
 }

@@ -53,7 +53,9 @@ func (s *Tenants[T]) closeInTurn(c *closing, class class, start func()) {
 // tenant is served meanwhile, so that neither stalls it. The caller holds the lock.
 func (s *Tenants[T]) queueClose(r *record[T], p *tenancy[T]) {
 	c := p.closing
-	inGrace := func(q *request) bool { return !q.sent.IsZero() && !q.began.After(c.wanted) && !s.graceOver(c, q.began) }
+	inGrace := func(q *request) bool {
+		return !q.sent.IsZero() && !q.began.After(c.wanted) && !s.graceOver(c, q.began) && s.isWork(q)
+	}
 	again := func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -164,7 +166,9 @@ func (s *Tenants[T]) awaitRequests(r *record[T], p *tenancy[T], quiet <-chan str
 		}
 		// A stream has no end to wait for. One that is still sending gets a moment to finish.
 		switch {
+		case inGrace && p.requests.contains(s.isWork):
 		case inGrace:
+			p.requests.cancelStreams(s.SocketIdle)
 		case time.Since(began) < s.limits.moment:
 			p.requests.cancelStreams(s.limits.moment)
 		default:

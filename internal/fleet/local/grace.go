@@ -9,7 +9,7 @@ import (
 
 // This file implements Config.Grace. A tenant with long requests stays in the phase Serving
 // until they have finished. If a request turns out to be long only after the tenant is held,
-// the tenant is served again. The caller of every method except isLongWork holds the lock.
+// the tenant is served again. The caller of every method that takes no request holds the lock.
 
 // sinceDecision returns how long a tenant has had a reason to close. A drain decides for all
 // tenants, so that long requests cost it one grace period.
@@ -47,7 +47,13 @@ func (s *Tenants[T]) awaitsLongWork(r *record[T]) bool {
 func (s *Tenants[T]) isLongWork(q *request) bool {
 	age := time.Since(q.began)
 	hangs := q.sent.IsZero() && s.HungAfter > 0 && age >= max(s.HungAfter, q.timeout)
-	return age >= s.limits.longWork && !hangs
+	return age >= s.limits.longWork && !hangs && s.isWork(q)
+}
+
+// isWork is false for an idle WebSocket.
+func (s *Tenants[T]) isWork(q *request) bool {
+	idle := s.SocketIdle > 0 && q.socket.Load() && !q.sent.IsZero() && time.Since(q.sent) >= s.SocketIdle
+	return !idle
 }
 
 // startsJobs reports whether an open tenant may start alarms and jobs. Those that become due

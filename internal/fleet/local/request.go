@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"sync/atomic"
+	"time"
 
 	"github.com/hashicorp/go-hclog"
 
@@ -69,7 +70,11 @@ func (c *Request[T]) Run(work func(ctx context.Context, t T) error) error {
 	if errors.Is(err, tenure.ErrFenced) || errors.Is(err, tenure.ErrUnavailable) {
 		c.syncErr.CompareAndSwap(nil, &syncError{err}) // for calls that outlive the request
 	}
-	if cause := c.ctx.closeCause(); err != nil && cause != nil && !errors.Is(err, cause) { // a database says only that it was cancelled
+	cause := c.ctx.closeCause()
+	if cause != nil {
+		c.logCut(cause)
+	}
+	if err != nil && cause != nil && !errors.Is(err, cause) { // a database says only that it was cancelled
 		err = fmt.Errorf("%w: %w", cause, err)
 	}
 	if broken || errors.Is(err, tenanterr.ErrBroken) {
@@ -77,6 +82,23 @@ func (c *Request[T]) Run(work func(ctx context.Context, t T) error) error {
 	}
 	return err
 }
+
+// logCut reports a request that was cancelled because its tenant closes. A stream or a job may
+// have no other way to report that.
+func (c *Request[T]) logCut(cause error) {
+	c.tenancy.requests.mu.Lock()
+	isWork := c.tenants.isWork(&c.request)
+	c.tenancy.requests.mu.Unlock()
+	if !isWork {
+		c.tenants.log.Log(hclog.Info, "closed an idle WebSocket", c.ctx.tenant, cause)
+		return
+	}
+	cause = fmt.Errorf("route %q had run for %v: %w", c.route, time.Since(c.began).Round(time.Millisecond), cause)
+	c.tenants.log.Log(hclog.Warn, "cancelled running work to close its tenant", c.ctx.tenant, cause)
+}
+
+// MarkSocket declares that the request is a WebSocket once it has become a stream.
+func (c *Request[T]) MarkSocket() { c.socket.Store(true) }
 
 // Leave ends the request. A caller that does not call Run must call it.
 func (c *Request[T]) Leave() {

@@ -59,6 +59,7 @@ type Config[T any] struct {
 	Opened  func(tenant string, took time.Duration, err error) // after each call of Open
 	Alarms  *alarm.Scheduler                                   // nil without Service.Alarm
 
+	SocketIdle            time.Duration // see fleet.Config
 	Grace, HungAfter      time.Duration // see fleet.Config
 	OpenTimeout, MoveTime time.Duration
 	MaxOpening            int
