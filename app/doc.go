@@ -10,6 +10,7 @@
 // The package links no SQLite. Import a database/sql driver with SQLite 3.37 or later,
 // such as modernc.org/sqlite, github.com/mattn/go-sqlite3 or github.com/ncruces/go-sqlite3.
 //
-// It needs Linux. docs/guides/app.md is the guide, and docs/design/jobs.md defines the
+// It needs Linux, or macOS for development.
+// docs/guides/app.md is the guide, and docs/design/jobs.md defines the
 // stored format.
 package app
