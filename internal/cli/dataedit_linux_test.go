@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"os"
+	osexec "os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -16,6 +17,7 @@ import (
 	"example.com/tenure"
 	"example.com/tenure/durable"
 	"example.com/tenure/durable/sqlitedb"
+	"example.com/tenure/fleet"
 	"example.com/tenure/holder"
 )
 
@@ -83,6 +85,28 @@ func TestEditAndUndo(t *testing.T) {
 	s.data(1, `no such tenant: cy`, "edit", "cy", "--", "true")
 	s.data(2, `COMMAND is missing`, "edit", "ann")
 	s.data(2, `COMMAND: .*not found`, "edit", "ann", "--", "no-such-command")
+}
+
+func TestAnEditIsNoDeadReplica(t *testing.T) {
+	s := newDatabaseShop(t, "ann")
+	_, err := s.editAround(func() {
+		status, err := fleet.ReadStatus(t.Context(), s.cluster, "books")
+		if err != nil || len(status.Replicas) != 1 {
+			t.Errorf("the replicas are %+v: %v", status.Replicas, err)
+		}
+	})
+	s.check(err)
+}
+
+func TestEditRemovesItsCopyAfterAHangup(t *testing.T) {
+	s := newDatabaseShop(t, "ann")
+	temporary := t.TempDir()
+	cmd := osexec.Command("tenure", "data", "edit", "ann", "--addr", s.addr, "--store", s.live, "--", "sh", "-c", increment+"; kill -HUP $PPID; exec sleep 60")
+	cmd.Env = append(os.Environ(), "TMPDIR="+temporary)
+	output, _ := cmd.CombinedOutput()
+	if left, _ := os.ReadDir(temporary); len(left) > 0 || !bytes.Contains(output, []byte("nothing was changed")) {
+		t.Errorf("%v is left after: %s", left, output)
+	}
 }
 
 func TestEditSealsBeforeItTakesTheCopy(t *testing.T) {

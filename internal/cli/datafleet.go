@@ -12,6 +12,7 @@ import (
 	"example.com/tenure/durable"
 	"example.com/tenure/holder"
 	"example.com/tenure/internal/fleet/keys"
+	fleetstate "example.com/tenure/internal/fleet/state"
 	"example.com/tenure/internal/input"
 )
 
@@ -255,7 +256,7 @@ func (t takeover) attempt(ctx context.Context, f func(*holder.Lease) error) erro
 		return err
 	}
 	// With at least the owner's TTL, the lease outlasts its gate even if this process dies.
-	h, err := holder.New(holder.Config{Store: t.conn, Replica: "tenure-data-restore", TTL: max(owner.TTL, repairTTL)})
+	h, err := holder.New(holder.Config{Store: t.conn, Replica: fleetstate.RepairReplica, TTL: max(owner.TTL, repairTTL)})
 	if err != nil {
 		return err
 	}
