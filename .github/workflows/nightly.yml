@@ -18,6 +18,7 @@ jobs:
           - {part: race, minutes: 150}
           - {part: adapters, minutes: 60}
           - {part: releases, minutes: 90}
+          - {part: portable, minutes: 45}
           - {part: toolchains, minutes: 45}
           - {part: vulnerabilities, minutes: 20}
           - {part: deployments, minutes: 90}
@@ -35,3 +36,15 @@ jobs:
       script: .ci/nightly
       part: ${{ matrix.part }}
       minutes: ${{ matrix.minutes }}
+
+  macos:
+    runs-on: macos-26
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - uses: actions/setup-go@v6
+        with:
+          go-version: 1.26.x
+      - run: go test -timeout 40m ./...
