@@ -21,53 +21,11 @@ import (
 )
 
 var dataVerb = verb{
-	name:    "data",
-	summary: "list, export, verify, copy, restore or edit the tenant data in a store",
-	help: `
-A STORE is a directory, postgres://USER@HOST/DATABASE or s3://BUCKET/PREFIX.
-URLs need a released binary. The first six actions do not contact the cluster.
-
-  list                      each key's size, records, epoch, and size of its history
-  show [KEY]                the same for one key; without KEY, the store's identity
-  export KEY PATH           write a key to a new directory, or a SQLite key to a file
-  export --all DIR          keep one SQLite file per tenant current; repeatable
-  verify                    check every checksum, and name each damaged key
-  copy FROM TO              copy or back up a store while the fleet runs; repeatable
-  sweep                     delete expired history now; a service does so daily
-  retention [PERIOD|off]    show or set how long earlier states are kept, such as 30d
-  compression [on|off]      show or set whether that history is compressed
-  keep-deleted [PERIOD|off] show or set how long a deletion can be undone
-  deleted [KEY]             list the kept copies of deleted tenants
-  undelete KEY              bring a deleted tenant back, unless its name is in use
-  purge KEY                 delete the kept copies of a deleted tenant now
-  restore KEY --at TIME     return one tenant to an earlier state
-  restore --all --at TIME   the same for every tenant that has changed; repeatable
-  restore --run ID          continue a restore of many tenants; --undo undoes any run
-  restore KEY --from STORE  replace one tenant while the fleet runs
-  import KEY FILE           replace one tenant's database with a SQLite file
-  edit KEY -- COMMAND       change one tenant's database with a command such as sqlite3
-  edit --all -- COMMAND     the same for every tenant; repeatable after a failure
-  adopt                     make the store the fleet's; no replica may be in the fleet
-  wake                      wake each tenant once, so that the fleet finds its alarms
-
-With a retention, restore, import and edit print how to undo them. A restore or an
-edit of many tenants is a run, which the store records. It prints one line per
-tenant, TENANT BOOKMARK, which 'restore --tenants' accepts.
-
-The COMMAND of edit gets a copy of the database in place of the argument {}, and in
-$TENURE_DATABASE. Without {}, the file is the first argument of sqlite3, and the
-last of other commands. The tenant is unavailable until the command exits. If it
-fails, nothing changes.
-
-The exit code is 1 if a key is damaged or fails, after all others were handled.
-
-  tenure data list --store /var/lib/notes/store
-  tenure data copy /var/lib/notes/store /backup/notes
-  tenure data restore ann --from /backup/notes --store /var/lib/notes/store
-  tenure data restore --all --at "2025-01-31 03:12" --dry-run
-  tenure data edit ann -- sqlite3 {} "DELETE FROM _tenure_jobs WHERE id = 7"
-`,
-	prepare: prepareData,
+	name:       "data",
+	summary:    "list, export, verify, copy, restore or edit the tenant data in a store",
+	help:       dataOverview(),
+	prepare:    prepareData,
+	actionHelp: dataHelp,
 }
 
 const storeVariable = "TENURE_STORE"
@@ -153,28 +111,28 @@ func prepareData(c *call) action {
 	operands := []*operand{c.option("KEY|FROM", nil), c.option("PATH|TO", nil)}
 	c.split = d.splitCommand
 	d.store = c.text(flagRow{name: "store", value: "STORE", usage: "the store (default $" + storeVariable + ")"}, nil)
-	d.from = c.text(flagRow{name: "from", value: "STORE", usage: "restore, undelete: the store to read; it can equal --store"}, nil)
-	c.add(flagRow{name: "up-to", value: "N", usage: "restore: omit the records after this one"}, func(text string) (err error) {
+	d.from = c.text(flagRow{name: "from", value: "STORE", usage: "the store to read; it can equal --store"}, nil)
+	c.add(flagRow{name: "up-to", value: "N", usage: "omit the records after this one"}, func(text string) (err error) {
 		if d.upTo, err = strconv.ParseUint(strings.TrimSpace(text), 10, 64); err != nil || d.upTo == 0 {
 			return invalid("up_to", strconv.Quote(text), "a record's sequence number, from 1")
 		}
 		return nil
 	})
 	d.fleet = c.text(flagRow{name: "fleet", value: "NAME", usage: "the fleet (default: the one that the store names)"}, tenure.ValidateKey)
-	d.empty = c.toggle("empty", "adopt: accept a store without keys")
-	c.add(flagRow{name: "at", value: "TIME", usage: `export, restore: a bookmark, 03:12, "2025-01-31 03:12", RFC 3339 or "90m ago"`}, d.setAt)
-	c.add(flagRow{name: "changed-before", value: "TIME", usage: "restore --all, --tenants: keep tenants that first changed after this time"}, func(text string) (err error) {
+	d.empty = c.toggle("empty", "accept a store without keys")
+	c.add(flagRow{name: "at", value: "TIME", usage: `a bookmark, 03:12, "2025-01-31 03:12", RFC 3339 or "90m ago"`}, d.setAt)
+	c.add(flagRow{name: "changed-before", value: "TIME", usage: "with --all or --tenants, keep tenants that first changed after this time"}, func(text string) (err error) {
 		d.changedBefore, err = c.instant("changed_before", text)
 		return err
 	})
-	d.history = c.toggle("history", "show: list the key's recoverable states, newest first")
-	d.all = c.toggle("all", "export, restore, edit: every tenant")
-	d.tenants = c.path(flagRow{name: "tenants", value: "FILE", usage: "restore, edit: one TENANT or TENANT BOOKMARK per line; - is standard input"})
-	d.runID = c.text(flagRow{name: "run", value: "ID", usage: "restore, edit: the run to continue or undo, as its command has printed it"}, nil)
-	d.dryRun = c.toggle("dry-run", "restore: print what would be restored and which jobs would run, and change nothing")
-	d.orEarliest = c.toggle("or-earliest", "restore --at: use a tenant's earliest state if its history begins later")
-	d.again = c.toggle("again", "restore, edit: start a new run, which also changes the tenants that an earlier one has")
-	d.undo = c.toggle("undo", "restore: undo the run of --run, or the restore that had the same flags")
+	d.history = c.toggle("history", "list the key's recoverable states, newest first")
+	d.all = c.toggle("all", "select every tenant")
+	d.tenants = c.path(flagRow{name: "tenants", value: "FILE", usage: "the tenants, with one TENANT or TENANT BOOKMARK per line; - is standard input"})
+	d.runID = c.text(flagRow{name: "run", value: "ID", usage: "the run to continue or undo, as its command has printed it"}, nil)
+	d.dryRun = c.toggle("dry-run", "print what would be restored and which jobs would run, and change nothing")
+	d.orEarliest = c.toggle("or-earliest", "with --at, use a tenant's earliest state if its history begins later")
+	d.again = c.toggle("again", "start a new run, and do not skip the tenants that an earlier run has changed")
+	d.undo = c.toggle("undo", "undo the run of --run, or the restore that had the same flags")
 	d.where = c.place()
 	d.remember(&d.selected, "all", "tenants", "at", "or-earliest")
 	d.remember(&d.repeated, "store", "fleet", "addr", "tls-ca", "tls-cert", "tls-key", "tls-node-name")

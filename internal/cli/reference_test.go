@@ -59,6 +59,11 @@ func reference() string {
 			shared = []string{"all"}
 		}
 		fmt.Fprintf(&page, "\nCommon flags: %s.\n", strings.Join(shared, ", "))
+		if v.name == dataVerb.name {
+			for _, t := range dataTopics {
+				fmt.Fprintf(&page, "\n### tenure data %s\n\n```text\n%s\n%s```\n", t.name, strings.Join(t.synopses(c), "\n"), t.text)
+			}
+		}
 	}
 	return page.String()
 }
