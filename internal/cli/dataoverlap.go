@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"example.com/tenure/durable"
@@ -95,6 +96,20 @@ func (m *manyCall) refuseOverlap(r *dataRun, again string) error {
 		"to start again, also with the tenants that it has changed, run: tenure data %s", r.ID, resume, again)
 }
 
+// repeatsAgain reports whether the unfinished run had the same arguments with --again. That flag
+// is then no decision about it, because such a command can fail and be repeated too.
+func (m *manyCall) repeatsAgain(open, next *dataRun) bool {
+	return open != nil && open.Again && open.repeats(next.runHeader) && open.ID != strings.TrimSpace(*m.runID)
+}
+
+// restart returns the flags with which --again overrides an unfinished run.
+func (m *manyCall) restart(open, next *dataRun) string {
+	if m.repeatsAgain(open, next) {
+		return " --run " + open.ID
+	}
+	return m.selected
+}
+
 // checkNames fails if the store lacks a tenant of --tenants. A run that changed the others would
 // not match the corrected list.
 func (m *manyCall) checkNames(ctx context.Context, names []string) error {
@@ -117,7 +132,7 @@ func (m *manyCall) checkNames(ctx context.Context, names []string) error {
 // checkRestore refuses a new restore that may be meant to repeat an earlier one. It would make a
 // new plan, and so discard the writes that followed the earlier one.
 func (m *manyCall) checkRestore(ctx context.Context, next *dataRun) error {
-	if next.recorded || next.Again || next.Undo || next.At.IsZero() || !next.ChangedBefore.IsZero() {
+	if next.recorded || next.Undo || next.At.IsZero() || !next.Again && !next.ChangedBefore.IsZero() {
 		return nil
 	}
 	runs, err := m.overlapping(ctx, next.tenants)
@@ -129,10 +144,11 @@ func (m *manyCall) checkRestore(ctx context.Context, next *dataRun) error {
 	switch {
 	case err != nil:
 		return err
+	case next.Again && !m.repeatsAgain(open, next):
 	case open != nil && *m.dryRun:
 		m.warn(fmt.Sprintf("run %s is unfinished, and has selected some of these tenants", open.ID))
 	case open != nil:
-		return m.refuseOverlap(open, m.selected)
+		return m.refuseOverlap(open, m.restart(open, next))
 	case m.relative && len(runs) > 0 && runs[0].Began.After(next.At):
 		return m.usage(relativeTimeRepeated)
 	}
@@ -159,19 +175,15 @@ func (m *manyCall) chooseEdit(ctx context.Context, h runHeader) (*dataRun, error
 	if err != nil {
 		return nil, err
 	}
-	// A command with --again can fail and be repeated too.
-	repeatsAgain := open != nil && next.Again && open.Again && open.repeats(next.runHeader) && open.ID != h.ID
 	switch {
-	case open == nil || next.Again && !repeatsAgain:
+	case open == nil || next.Again && !m.repeatsAgain(open, next):
 		m.warnOfRepetition(next, runs)
 		return next, nil
 	case open == runs[0] && m.isSameEdit(open, next):
 		m.noteContinuation(open, next)
 		return open, nil
-	case open.Again && open.repeats(next.runHeader):
-		return nil, m.refuseOverlap(open, " --run "+open.ID)
 	}
-	return nil, m.refuseOverlap(open, m.selected)
+	return nil, m.refuseOverlap(open, m.restart(open, next))
 }
 
 // requestedEdit returns the run of --run, or a new one for the selected tenants.

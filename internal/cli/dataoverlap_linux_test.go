@@ -134,3 +134,12 @@ func TestAChangedSourceIsOtherWork(t *testing.T) {
 		t.Error("a directory counts as unchanged")
 	}
 }
+
+func TestARestoreDoesNotStartAgainTwice(t *testing.T) {
+	s, at := retainingShop(t)
+	again := []string{"restore", "--all", "--at", at, "--again"}
+	s.delaySwap(again...)
+	_, notes := s.data(2, `is unfinished`, again...)
+	s.data(0, `restored 1 tenant;`, suggested(notes, "has changed")...)
+	s.has("ann", "good")
+}
