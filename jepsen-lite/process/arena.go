@@ -23,20 +23,20 @@ import (
 	"example.com/tenure/jepsen-lite/workload"
 )
 
-// idBits is how many bits of an id count within one process.
+// idBits is the number of low bits of an operation ID, which each process counts itself.
 const idBits = 32
 
-// A Run is what a run is made of.
+// A Run configures one execution of a plan.
 type Run struct {
 	Plan    *plan.Plan
 	History *history.Writer
-	Terms   *history.Terms // of the history's first line
-	DataDir string         // gets a folder for each node
-	LogDir  string         // is there; gets a file for each node and replica
+	Terms   *history.Terms // written as the history's first line
+	DataDir string         // gets a data directory for each node
+	LogDir  string         // must exist; gets a log file for each node and replica
 }
 
-// An arena is a run under way. It implements nemesis.Hosts, and is the journal
-// of what is no child.
+// An arena is a run in progress. It implements nemesis.Hosts, and is the journal for events that
+// happen outside the child processes.
 type arena struct {
 	Run
 	program   string
@@ -45,27 +45,27 @@ type arena struct {
 	processes *nemesis.Processes
 	copies    *workload.Registers
 
-	ctx  context.Context // of all that works: it ends early when the run fails
-	fail func(error)     // ends the run with its first error; nil is none
+	ctx  context.Context // cancelled early if the run fails
+	fail func(error)     // stops the run at the first non-nil error
 
 	mu      sync.Mutex
-	members map[string]*member // the newest of each host
-	runs    map[string]int     // processes of each host so far
-	rates   map[string]float64 // of clocks that were set
+	members map[string]*member // each host's newest process
+	runs    map[string]int     // how many processes each host has started
+	rates   map[string]float64 // the clock rates that faults have set
 	moved   map[string]bool    // nodes that are at another address than the one listed
 	losing  sync.Mutex         // held while disks are lost and replaced
-	started uint64             // of all hosts
+	started uint64             // how many processes all hosts have started
 	ids     uint64
 	traps   []*trap
-	stored  map[entryID]time.Duration // when the first node came to store an entry
-	calm    time.Duration             // from when on nothing strikes any more
+	stored  map[entryID]time.Duration // when a node first began to store each entry
+	calm    time.Duration             // the time after which no fault is injected
 
 	stopReading func() // set by observe
 }
 
-// Do carries a plan out, and returns when nothing of it is left but its files.
-// The error says why the run could not be carried out, or that ctx ended it;
-// what it found is in the history.
+// Do executes a plan, and returns when all of its processes have exited. It returns an error if
+// the plan could not be executed or ctx was cancelled. Violations are not errors: the checkers
+// find them in the history.
 func Do(ctx context.Context, r Run) error {
 	start, err := now()
 	if err != nil {
@@ -94,11 +94,11 @@ func Do(ctx context.Context, r Run) error {
 	return errors.Join(err, a.kill())
 }
 
-// errBreach ends a run in which a node did what none may: the history says so,
-// and there is something to judge.
+// errBreach stops a run in which a node has misbehaved. The history records that for the
+// checkers.
 var errBreach = errors.New("a node did what no node may")
 
-// lost ends the run for a process that ended without being told to.
+// lost stops the run because a process has exited unexpectedly.
 func (a *arena) lost(m *member, how string) {
 	if !m.node {
 		a.fail(fmt.Errorf("%s %s", m.name, how))
@@ -108,7 +108,7 @@ func (a *arena) lost(m *member, how string) {
 	a.fail(errBreach)
 }
 
-// run carries the plan out. What it starts may be left when it fails.
+// run executes the plan. If it fails, processes may still be running.
 func (a *arena) run() error {
 	a.write(history.Event{Kind: history.Run, Terms: a.Terms})
 	if err := a.bootstrap(); err != nil {
@@ -159,7 +159,7 @@ func (a *arena) bootstrap() error {
 	return nil
 }
 
-// startAll starts n hosts at once.
+// startAll starts n hosts concurrently.
 func (a *arena) startAll(name func(int) string, n int) error {
 	var wg sync.WaitGroup
 	errs := make([]error, n)
@@ -172,7 +172,7 @@ func (a *arena) startAll(name func(int) string, n int) error {
 
 func (a *arena) dataDir(name string) string { return filepath.Join(a.DataDir, name) }
 
-// kill ends whatever still runs, without a word.
+// kill kills all remaining processes.
 func (a *arena) kill() error {
 	a.mu.Lock()
 	members := slices.Collect(maps.Values(a.members))
@@ -184,10 +184,10 @@ func (a *arena) kill() error {
 	return errors.Join(err, a.net.Close())
 }
 
-// sleep lets time pass, up to the end of the run.
+// sleep waits for d, and returns false if the run stops first.
 func (a *arena) sleep(d time.Duration) bool { return nemesis.Sleep(a.ctx, d) }
 
-// Now returns how long the run goes on.
+// Now returns the time since the start of the run.
 func (a *arena) Now() time.Duration {
 	t, err := now()
 	if err != nil {
@@ -212,22 +212,21 @@ func (a *arena) Record(e history.Event) {
 	a.write(e)
 }
 
-// write writes down an event of whatever process. Events come in no order of
-// time: whoever reads a history sorts it.
+// write records an event of any process. Events can arrive out of order, so readers sort the
+// history.
 func (a *arena) write(e history.Event) {
 	a.fail(a.History.Write(e))
 }
 
 const (
-	// agreeing is how long nodes get to apply the same when nobody asks
-	// anything any more, and to say so.
+	// agreeing is how long the nodes get, after the last request, to apply the same entries and
+	// report their state.
 	agreeing = time.Second
-	// closing bounds how long a process may take to close in good order, on
-	// top of what its work takes.
+	// closing limits a process's graceful shutdown, in addition to the time that its work needs.
 	closing = 20 * time.Second
 )
 
-// end closes everything in good order and writes down what is known only then.
+// end shuts all processes down, and records the results that are known only then.
 func (a *arena) end(observers *sync.WaitGroup) {
 	if a.ctx.Err() != nil {
 		observers.Wait()
@@ -259,7 +258,7 @@ func (a *arena) committed() uint64 {
 	return commit
 }
 
-// closeAll closes the processes of n hosts at once.
+// closeAll shuts the processes of n hosts down concurrently.
 func (a *arena) closeAll(name func(int) string, n int, within time.Duration, after *remains) {
 	var wg sync.WaitGroup
 	for i := range n {
@@ -272,7 +271,7 @@ func (a *arena) closeAll(name func(int) string, n int, within time.Duration, aft
 	wg.Wait()
 }
 
-// Remains are what was left of all processes when they had been closed.
+// remains adds up the goroutines and descriptors that the processes have leaked.
 type remains struct {
 	mu                                        sync.Mutex
 	processes, ports, goroutines, descriptors int
@@ -312,10 +311,10 @@ func (r *remains) record(a *arena) {
 	}
 }
 
-// reader is the host that the arena reads from. No fault strikes it.
+// reader is the host from which the arena reads keys. No fault affects it.
 const reader = "reader"
 
-// observe starts what looks on from outside, until the end of the run.
+// observe starts the observers in the arena's own process. They run until the run stops.
 func (a *arena) observe() (*sync.WaitGroup, error) {
 	dials, err := a.dials(reader)
 	if err != nil {
@@ -332,19 +331,18 @@ func (a *arena) observe() (*sync.WaitGroup, error) {
 		}
 		wg.Go(func() {
 			randomly(a.Plan, a).Read(ctx, reader+"-"+plan.NodeName(i), c)
-			_ = c.Close() // it has nothing to say
+			_ = c.Close() // the client has only read
 		})
 	}
 	return wg, nil
 }
 
-// randomly returns what looks at keys in an order of its own.
+// randomly returns an observer with its own source of randomness.
 func randomly(p *plan.Plan, j workload.Journal) *workload.Observer {
 	return &workload.Observer{Plan: p, Journal: j, Rand: rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64()))}
 }
 
-// A journal is the run's history as a child has it. It implements
-// workload.Journal.
+// A journal sends a child's events to the arena. It implements workload.Journal.
 type journal struct {
 	*speaker
 	start time.Duration // of the run, on the common clock
@@ -360,7 +358,7 @@ func (j *journal) Now() time.Duration {
 	return t - j.start
 }
 
-// Record implements workload.Journal. Where the arena is gone nobody reads it.
+// Record implements workload.Journal. The event is dropped if the arena has exited.
 func (j *journal) Record(e history.Event) {
 	j.mu.Lock()
 	defer j.mu.Unlock()

@@ -26,33 +26,33 @@ import (
 // childEnv marks a process that the arena started.
 const childEnv = "JEPSEN_LITE_CHILD"
 
-// wordsFile is the descriptor on which a child speaks. Its standard output is
-// free for what others print.
+// wordsFile is the descriptor for a child's messages, so that other code can still print to
+// standard output.
 const wordsFile = 3
 
-// IsChild reports whether an arena started this process. It is then to call
-// [Child], and nothing else.
+// IsChild reports whether an arena started this process. If so, main must call [Child] and do
+// nothing else.
 func IsChild() bool { return os.Getenv(childEnv) != "" }
 
-// A participant is a child at its work: what it is told comes in, what it says goes
-// out.
+// A participant is the state of a child process, which receives orders from the arena and sends
+// messages back.
 type participant struct {
 	setup   *setup
 	journal *journal
 	clock   workload.Clock
 	logger  hclog.Logger
-	log     *nemesis.Valve // of the logger
-	orders  chan order     // but for answers, stops and rates
-	idle    int            // goroutines that there are anyway
-	opened  []string       // and descriptors
+	log     *nemesis.Valve // can block the logger's output
+	orders  chan order     // all orders except answers, stops and rates
+	idle    int            // the number of goroutines before the work starts
+	opened  []string       // the open descriptors at that time
 
 	mu       sync.Mutex
 	stops    []workload.Point                // where it stops itself
-	asked    uint64                          // commands so far
-	answered map[uint64]chan workload.Answer // those that wait
+	asked    uint64                          // the number of commands sent
+	answered map[uint64]chan workload.Answer // the commands that wait for a response
 }
 
-// Child is a node or a replica, as the arena says, until the arena ends it. It
+// Child runs the node or the replica that the arena configures, until the arena stops it. It
 // returns the exit code.
 func Child() int {
 	p := &participant{orders: make(chan order, 16), answered: make(map[uint64]chan workload.Answer)}
@@ -72,7 +72,7 @@ func Child() int {
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
 	go watchTurns(ctx, p.journal, p.setup.Name)
-	if r, w, err := os.Pipe(); err == nil { // Go's poller has descriptors from the first of these on
+	if r, w, err := os.Pipe(); err == nil { // makes Go's poller open its descriptors now
 		r.Close()
 		w.Close()
 	}
@@ -85,7 +85,7 @@ func Child() int {
 	return 0
 }
 
-// obey takes orders until the arena is gone, with which the process ends.
+// obey handles the arena's orders, and exits the process when the arena exits.
 func (p *participant) obey(first chan<- *setup, ready <-chan struct{}) {
 	err := listen(os.Stdin, func(o order) {
 		switch {
@@ -120,7 +120,7 @@ func (p *participant) obey(first chan<- *setup, ready <-chan struct{}) {
 
 func (p *participant) say(w word) { _ = p.journal.say(w) } // the process ends with the arena
 
-// do carries out a command on the durable copies, which the arena keeps.
+// do executes a command on the durable copies, which the arena keeps.
 func (p *participant) do(c workload.Command) workload.Answer {
 	answered := make(chan workload.Answer, 1)
 	p.mu.Lock()
@@ -132,7 +132,8 @@ func (p *participant) do(c workload.Command) workload.Answer {
 	return <-answered
 }
 
-// pass stops the process at a point where it was told to, once.
+// pass pauses the process if the arena has requested a stop at this point. Each request applies
+// once.
 func (p *participant) pass(at workload.Point) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -149,10 +150,10 @@ func (p *participant) pass(at workload.Point) bool {
 	return true
 }
 
-// lingering is how long goroutines that are about to end may take for that.
+// lingering is how long goroutines may take to exit before they count as leaked.
 const lingering = 5 * time.Second
 
-// count counts what there is more than before.
+// count returns the goroutines and descriptors that the process has leaked.
 func (p *participant) count() *left {
 	var l left
 	for begun := time.Now(); time.Since(begun) < lingering; time.Sleep(10 * time.Millisecond) {
@@ -168,7 +169,7 @@ func (p *participant) count() *left {
 	return &l
 }
 
-// node is a node of the cluster until it is told to close.
+// node runs a node until the arena orders it to close.
 func (p *participant) node(ctx context.Context) error {
 	n, err := p.open(ctx)
 	if err != nil {
@@ -193,9 +194,9 @@ func (p *participant) node(ctx context.Context) error {
 				continue
 			}
 		}
-		p.tell(n) // the last
+		p.tell(n) // the final status
 		stop()
-		looking.Wait() // while the node stands: watches still tell
+		looking.Wait() // before Close, so that watches deliver their last events
 		return n.Close()
 	}
 }
@@ -218,8 +219,7 @@ func (p *participant) open(ctx context.Context) (*node.Node, error) {
 	})
 }
 
-// transfer lets the node lead. It need not succeed: under other faults there
-// may be nobody to hand over.
+// transfer tries to make the node the leader. Other faults can prevent that.
 func (p *participant) transfer(ctx context.Context, n *node.Node) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
@@ -228,7 +228,7 @@ func (p *participant) transfer(ctx context.Context, n *node.Node) {
 	}
 }
 
-// replica does the plan's workloads until it is told to close.
+// replica runs the plan's workloads until the arena orders it to close.
 func (p *participant) replica(ctx context.Context) error {
 	var addrs []string
 	for i := range p.setup.Plan.Nodes {
@@ -260,8 +260,8 @@ func (p *participant) replica(ctx context.Context) error {
 	return client.Close()
 }
 
-// observe starts what looks at a node from within its process: who leads, what
-// watches tell, what it has for the owners of keys.
+// observe starts recording a node's leadership, its watch events and its local lookups of
+// owners.
 func (p *participant) observe(ctx context.Context, n *node.Node) *sync.WaitGroup {
 	wg := &sync.WaitGroup{}
 	wg.Go(func() {
@@ -294,14 +294,14 @@ func (p *participant) installed(index uint64) {
 	p.journal.Record(history.Event{Kind: history.Snapshot, Node: p.setup.Name, Index: index})
 }
 
-// How often a node looks at itself, and tells how far it is.
+// The intervals at which a node checks its status and reports its progress.
 const (
 	lookEvery = 20 * time.Millisecond
 	tellEvery = 200 * time.Millisecond
 )
 
-// watchStatus tells of each term in which the node leads, at once, and now and
-// then of everything.
+// watchStatus reports each term in which the node leads immediately, and its whole status
+// periodically.
 func (p *participant) watchStatus(ctx context.Context, n *node.Node) {
 	var was tenure.Status
 	ticker := time.NewTicker(lookEvery)
@@ -324,8 +324,7 @@ func (p *participant) watchStatus(ctx context.Context, n *node.Node) {
 	}
 }
 
-// tell tells the arena how far the node is, and the history the checksum of its
-// state.
+// tell reports the node's progress to the arena, and records the checksum of its state.
 func (p *participant) tell(n *node.Node) {
 	st := n.Status()
 	p.say(word{Status: &status{Cluster: st.ClusterID, Leads: st.Role == tenure.RoleLeader, Term: st.Term, Commit: st.CommitIndex}})
@@ -336,15 +335,14 @@ func (p *participant) tell(n *node.Node) {
 	}
 }
 
-// How often a process looks whether it gets its turn. A look that comes later
-// than a stall lasts is the end of one.
+// A process wakes periodically to check that it gets CPU time. A wakeup that is too late counts
+// as a stall.
 const (
 	turnEvery = 20 * time.Millisecond
 	stalls    = 150 * time.Millisecond
 )
 
-// watchTurns writes down each stall of this process. One that is stopped, as a
-// plan has it, tells the same of itself.
+// watchTurns records each stall of this process, including the pauses that the plan injects.
 func watchTurns(ctx context.Context, j workload.Journal, name string) {
 	ticker := time.NewTicker(turnEvery)
 	defer ticker.Stop()
@@ -361,8 +359,7 @@ func watchTurns(ctx context.Context, j workload.Journal, name string) {
 	}
 }
 
-// waited writes down that this process has waited for something since an
-// instant of the run, if that was a stall.
+// waited records a wait that began at since, if it was long enough to be a stall.
 func waited(j workload.Journal, name string, since time.Duration, what string) {
 	until := j.Now()
 	if until-since <= stalls {
@@ -373,8 +370,8 @@ func waited(j workload.Journal, name string, since time.Duration, what string) {
 	j.Record(history.Event{T: until, Kind: history.Heal, ID: id})
 }
 
-// watchDisk is called when a write of entries to the disk begins, which it tells
-// the arena, and gives what is called when it is done.
+// watchDisk notifies the arena that a write of entries begins. Call done when the write has
+// finished.
 func (p *participant) watchDisk(entries []*raft.Log) (done func()) {
 	since := p.journal.Now()
 	stored := &storing{At: since}
@@ -385,15 +382,13 @@ func (p *participant) watchDisk(entries []*raft.Log) (done func()) {
 	return func() { waited(p.journal, p.setup.Name, since, "its disk") }
 }
 
-// nodeAddr is a node's address as all others know it: a name, which each of
-// them reaches through a relay of its own.
+// nodeAddr returns a node's advertised address. Each other host maps that name to its own relay.
 func nodeAddr(name string) string { return name + ":7400" }
 
-// A network is the system's, but for the addresses. It implements
-// node.Network.
+// A network is a node.Network on loopback TCP that maps advertised addresses to relays.
 type network struct {
 	dials    map[string]string
-	listens  func(addr string) // is told where a listener is really
+	listens  func(addr string) // receives a listener's real address
 	loopback node.Network
 }
 
@@ -401,7 +396,7 @@ func newNetwork(dials map[string]string, listens func(addr string)) network {
 	return network{dials: dials, listens: listens, loopback: node.TCP()}
 }
 
-// Listen implements node.Network. Whatever the address, the port is a free one.
+// Listen implements node.Network. It ignores the address and uses a free port.
 func (n network) Listen(string) (net.Listener, error) {
 	l, err := n.loopback.Listen("127.0.0.1:0")
 	if err == nil {
@@ -412,7 +407,7 @@ func (n network) Listen(string) (net.Listener, error) {
 
 // Dial implements node.Network.
 func (n network) Dial(ctx context.Context, addr string) (net.Conn, error) {
-	host, _, _ := net.SplitHostPort(addr) // whatever the port
+	host, _, _ := net.SplitHostPort(addr) // the port is ignored
 	relay, known := n.dials[host]
 	if !known {
 		return nil, fmt.Errorf("dial %s: no relay leads there", addr)

@@ -17,14 +17,14 @@ import (
 	"example.com/tenure/jepsen-lite/workload"
 )
 
-// A rateOrder tells a process at which rate its clock is to run.
+// A rateOrder sets the rate of a process's clock.
 type rateOrder struct {
-	ID   uint64  `json:"id"` // of the answer
+	ID   uint64  `json:"id"` // repeated in the response
 	Rate float64 `json:"rate"`
 }
 
-// A ratio is the answer: how far the process's clock went while the common one
-// went so far.
+// A ratio is the response to a rateOrder. It has one interval, as measured by the process's
+// clock and by the common clock.
 type ratio struct {
 	ID     uint64        `json:"id"`
 	Clock  time.Duration `json:"clock"`
@@ -32,17 +32,15 @@ type ratio struct {
 }
 
 const (
-	// readings are so long apart where a clock is probed.
+	// readings is the interval over which a clock's rate is measured.
 	readings = 50 * time.Millisecond
-	// rateError is how far a rate may seem to be off: between the readings
-	// of two clocks a process may have to wait for its turn. Such a probe is
-	// done again, at most so often.
+	// rateError is the tolerance of that measurement. A process can be descheduled between reading
+	// the two clocks, so a measurement outside it is repeated a limited number of times.
 	rateError = 0.005
 	probes    = 50
 )
 
-// newClock returns the clock of a process. It is the host's, unless the plan
-// may want another rate of it.
+// newClock returns the host's clock, or an adjustable one if the plan can change clock rates.
 func newClock(s *setup, hosts tenure.Clock) workload.Clock {
 	if !slices.Contains(s.Plan.Kinds, plan.Clock) {
 		return hostClock{hosts}
@@ -62,7 +60,7 @@ func (c hostClock) After(t time.Duration) (wait time.Duration, ever bool) {
 func nodeClock(s *setup) workload.Clock   { return newClock(s, tenure.MonotonicClock()) }
 func holderClock(s *setup) workload.Clock { return newClock(s, holder.BootClock()) }
 
-// setRate sets the rate of the process's clock, and tells how it runs then.
+// setRate sets the rate of the process's clock, and reports the measured rate.
 func (p *participant) setRate(o *rateOrder) {
 	clock, own := p.clock.(*virtual.Clock)
 	if !own {
@@ -75,7 +73,7 @@ func (p *participant) setRate(o *rateOrder) {
 	p.say(word{Rate: &ratio{ID: o.ID, Clock: clock.Now() - before, Common: p.journal.Now() - common}})
 }
 
-// setRates takes a fault of clocks.
+// setRates injects a clock fault.
 func (a *arena) setRates(ctx context.Context, rate float64, hosts []string) (nemesis.Heal, error) {
 	set := func(ctx context.Context, rate float64) (err error) {
 		for _, host := range hosts {
@@ -86,10 +84,9 @@ func (a *arena) setRates(ctx context.Context, rate float64, hosts []string) (nem
 	return func(ctx context.Context) error { return set(ctx, 1) }, set(ctx, rate)
 }
 
-// setRate lets the clock of a host's process, and of those that it starts from
-// now on, run at a rate against true time. It returns when a probe has confirmed
-// that, or the process has ended; a process that stands still does what it is
-// told when it goes on.
+// setRate sets the clock rate of a host's current and future processes, relative to real time.
+// It returns when a measurement has confirmed the rate, or the process has exited. A paused
+// process applies the rate when it resumes.
 func (a *arena) setRate(ctx context.Context, name string, rate float64) error {
 	a.mu.Lock()
 	a.rates[name] = rate
@@ -108,8 +105,7 @@ func (a *arena) setRate(ctx context.Context, name string, rate float64) error {
 	return fmt.Errorf("its clock runs at %v times real time, expected %v", runs, rate)
 }
 
-// setRate sets the rate once and returns what came of it, nil if the process
-// ended before.
+// setRate sets the rate once and returns the measurement, or nil if the process exits first.
 func (m *member) setRate(ctx context.Context, rate float64) (*ratio, error) {
 	o := &rateOrder{ID: m.arena.NextID(), Rate: rate}
 	answered := make(chan *ratio, 1)

@@ -17,16 +17,16 @@ import (
 	"example.com/tenure/node"
 )
 
-// A disk is a node's data. Beside it it keeps every entry that was compacted
-// away, so that the whole log can be read back. It implements node.Storage.
+// A disk is a node.Storage that also archives compacted entries, so that the checkers can read
+// the whole log.
 type disk struct {
 	kept     node.Storage
 	dir      string
-	installs func(index uint64)                      // told of each snapshot that came from the leader
-	writes   func(entries []*raft.Log) (done func()) // told of each write of entries
+	installs func(index uint64)                      // called for each snapshot from the leader
+	writes   func(entries []*raft.Log) (done func()) // called before each write of entries
 }
 
-// folderDisk returns the disk of a node whose data is in a folder.
+// folderDisk returns the disk for a data directory.
 func folderDisk(dir string) disk {
 	return newDisk(node.DiskStorage(filepath.Join(dir, "node")), dir)
 }
@@ -58,14 +58,14 @@ func (d disk) Open() (node.Stores, error) {
 	return stores, nil
 }
 
-// An archivist is a log that keeps what is compacted away.
+// An archivist is a log store that archives the entries that compaction deletes.
 type archivist struct {
 	raft.LogStore
 	archive *os.File
 	writes  func(entries []*raft.Log) (done func())
 
-	// foreign is the last entry that was there when a snapshot came from the
-	// leader: none up to it need ever have been committed.
+	// foreign is the log's last index when a snapshot arrived from the leader. Entries up to it may
+	// never have been committed.
 	foreign atomic.Uint64
 }
 
@@ -78,8 +78,8 @@ func (a *archivist) StoreLogs(entries []*raft.Log) error {
 	return a.LogStore.StoreLogs(entries)
 }
 
-// DeleteRange implements raft.LogStore. What is deleted from the front, and no
-// snapshot of the leader's came instead of it, was committed.
+// DeleteRange implements raft.LogStore. Entries that are deleted from the front were committed,
+// unless a snapshot from the leader has replaced them.
 func (a *archivist) DeleteRange(from, to uint64) error {
 	first, err := a.FirstIndex()
 	if err != nil {
@@ -153,8 +153,8 @@ func (s installed) Close() error {
 	return err
 }
 
-// entries calls f with every entry that the disk ever had and that was not
-// written over, once the node was closed.
+// entries calls f for every archived or stored entry that was not overwritten. The node must be
+// closed.
 func (d disk) entries(f func(raft.Log)) error {
 	compacted, err := os.ReadFile(d.archive())
 	if err != nil {
@@ -192,9 +192,8 @@ func each(log raft.LogStore, f func(raft.Log)) error {
 	return nil
 }
 
-// writeLog writes down the committed log, as the disks have it. Of two entries
-// at one index the one of the later term counts: a node that was behind may
-// keep what was never committed.
+// writeLog records the committed log from the nodes' disks. If two entries have the same index,
+// it takes the later term, because a lagging node can keep uncommitted entries.
 func (a *arena) writeLog(commit uint64) error {
 	log := make(map[uint64]raft.Log)
 	for i := range a.Plan.Nodes {
@@ -228,7 +227,7 @@ func (a *arena) writeLog(commit uint64) error {
 	return nil
 }
 
-// noteStored notes down when entries were stored first.
+// noteStored records when each entry was first stored.
 func (a *arena) noteStored(s *storing) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

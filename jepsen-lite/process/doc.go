@@ -1,25 +1,22 @@
-// Package process is the arena of real processes: every node and every replica
-// is a process of this host, with real data directories and real connections, each
-// directed link through a relay of the harness. It needs Linux, and no
-// privilege.
+// Package process runs a plan with real processes. Every node and replica is a process on this
+// host, with real data directories and TCP connections. Each direction of a link passes through
+// a relay. The package needs Linux, but no privileges.
 //
-// The processes are this program itself, started again: its main function has
-// to begin with
+// The arena starts the current program again for each process, so main must begin with:
 //
 //	if process.IsChild() {
 //		os.Exit(process.Child())
 //	}
 //
-// They write down what they do and send it to the arena over a pipe, so that
-// what one had written down when it was killed is not lost. All instants are
-// read from CLOCK_MONOTONIC, which is one clock for all processes of a host.
+// The processes send their events to the arena over a pipe, so a kill loses no recorded event.
+// All times come from CLOCK_MONOTONIC, which the processes of a host share.
 //
-// Everything a run makes is in its folder, and every process ends with it: by
-// itself at the end, by SIGKILL when the arena dies, however it does.
+// A run writes only to its own directories. Its processes shut down at the end, and get SIGKILL
+// if the arena dies.
 //
-// A busy host lets processes wait for their turn, which they notice and write
-// down as a [history.Stall]: what it leads to is not without a cause.
+// A process that gets no CPU time on a busy host records a [history.Stall], which the checkers
+// accept as the cause of a lost lease or a delay.
 //
-// Its disks are those of the host: they neither fail nor hang. Its clocks are
-// the host's, too, but where a plan lets them run at other rates.
+// This arena injects no disk errors or hangs. It uses the host's clocks unless the plan changes
+// their rates.
 package process

@@ -19,8 +19,7 @@ import (
 	"example.com/tenure/jepsen-lite/workload"
 )
 
-// opening bounds how long a process may take until it works, as far as it gets
-// alone.
+// opening limits a process's startup, excluding any wait for other processes.
 const opening = 30 * time.Second
 
 // Start implements nemesis.Hosts.
@@ -36,7 +35,7 @@ func (a *arena) Start(ctx context.Context, name string) error {
 	a.mu.Lock()
 	a.members[name] = m
 	m.stopAt(a.points(name))
-	if rate, set := a.rates[name]; set && rate != s.Rate { // since it was told its own
+	if rate, set := a.rates[name]; set && rate != s.Rate { // the rate changed during the start
 		m.order(order{Rate: &rateOrder{Rate: rate}})
 	}
 	a.mu.Unlock()
@@ -52,7 +51,7 @@ func (a *arena) Start(ctx context.Context, name string) error {
 	}
 }
 
-// setup returns what a host's next process is told.
+// setup returns the configuration of a host's next process.
 func (a *arena) setup(name string) (*setup, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -78,7 +77,7 @@ func (a *arena) setup(name string) (*setup, error) {
 	return s, err
 }
 
-// dials returns where a host dials the nodes.
+// dials returns the relay addresses through which a host reaches the nodes.
 func (a *arena) dials(name string) (map[string]string, error) {
 	dials := make(map[string]string)
 	for i := range a.Plan.Nodes {
@@ -107,7 +106,7 @@ func (a *arena) member(name string) *member {
 func (a *arena) Kill(_ context.Context, name string) error {
 	m := a.member(name)
 	if m.node {
-		defer a.net.Place(name) // nowhere: its port may soon be another's
+		defer a.net.Place(name) // clears the address, because another process may reuse the port
 	}
 	return m.kill()
 }
@@ -147,7 +146,7 @@ func (m *member) accepts() bool {
 	return true
 }
 
-// address is where a node listens really.
+// address returns the address on which the node really listens.
 func (m *member) address() string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -194,8 +193,8 @@ func (a *arena) Take(ctx context.Context, f *plan.Fault, hosts []string) (nemesi
 	return a.processes.Take(ctx, f, hosts)
 }
 
-// eachMember does something to the present processes of hosts, and undoes it.
-// One that has ended needs neither.
+// eachMember applies do to the hosts' current processes, and returns a function that undoes it.
+// It skips processes that have exited.
 func (a *arena) eachMember(hosts []string, do func(*member) (undo func(), err error)) (nemesis.Heal, error) {
 	var undos []func()
 	for _, name := range hosts {
@@ -216,14 +215,14 @@ func (a *arena) eachMember(hosts []string, do func(*member) (undo func(), err er
 	}, nil
 }
 
-// dialNode connects to a node's port, by no relay.
+// dialNode connects directly to a node's port.
 func (a *arena) dialNode(ctx context.Context, name string) (net.Conn, error) {
 	var d net.Dialer
 	return d.DialContext(ctx, "tcp", a.member(name).address())
 }
 
-// Resolve implements nemesis.Arena. The leader is the node that said last that
-// it leads, in the highest term.
+// Resolve implements nemesis.Arena. The leader is the node whose latest status claims leadership
+// in the highest term.
 func (a *arena) Resolve(what string) string {
 	if what != plan.Leader {
 		return "" // only fleets have owners by that name
@@ -241,8 +240,7 @@ func (a *arena) Resolve(what string) string {
 	return name
 }
 
-// transfer asks a node to lead. It need not: under other faults there may be
-// nobody to hand over.
+// transfer asks a node to become the leader. Other faults can prevent that.
 func (a *arena) transfer(name string) error {
 	m := a.member(name)
 	if m.child.Ended() {
@@ -252,30 +250,30 @@ func (a *arena) transfer(name string) error {
 	return nil
 }
 
-// A member is one process of a host, as the arena has it.
+// A member is the arena's handle for one process of a host.
 type member struct {
 	arena *arena
 	name  string
-	node  bool // or a replica
+	node  bool // false for a replica
 	child *child.Child
 	stdin *os.File
 	out   *speaker // orders, over stdin
 	open  chan struct{}
 	owner string // of a replica's keys, once it is open
 	ready chan struct{}
-	heard chan struct{} // closed when it has ended and its last word is in
+	heard chan struct{} // closed when it has exited and all its messages are read
 
 	mu        sync.Mutex
 	listens   string // a node's real address
 	status    status
-	left      *left                    // once it has closed in good order
-	failed    string                   // why it ended by itself
-	dismissed bool                     // it is to end, or may
+	left      *left                    // set after a graceful shutdown
+	failed    string                   // the error with which it exited
+	dismissed bool                     // its exit is expected
 	ratios    map[uint64]chan<- *ratio // orders that wait for their answers
-	stopping  bool                     // it has said that it stops itself, and not yet that it goes on
+	stopping  bool                     // it has announced a pause, and has not yet resumed
 }
 
-// spawn starts a host's next process and tells it what it is.
+// spawn starts a host's next process and sends it its configuration.
 func (a *arena) spawn(name string, s *setup) (*member, error) {
 	ordersIn, ordersOut, err := os.Pipe()
 	if err != nil {
@@ -293,7 +291,7 @@ func (a *arena) spawn(name string, s *setup) (*member, error) {
 	}
 	defer closeAll(ordersIn, wordsOut, log) // the child has its own
 	cmd := exec.Command(a.program)
-	cmd.Args = []string{os.Args[0], name} // for those who look at a list of processes
+	cmd.Args = []string{os.Args[0], name} // shows the name in ps
 	cmd.Env = append(os.Environ(), childEnv+"=1")
 	cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = ordersIn, log, log, []*os.File{wordsOut}
 	started, err := child.Start(cmd)
@@ -317,10 +315,10 @@ func closeAll(files ...*os.File) {
 	}
 }
 
-// order tells the process something. That it has ended is told by its words.
+// order sends an order. It ignores errors, because listen notices when the process exits.
 func (m *member) order(o order) { _ = m.out.say(o) }
 
-// listen hears all words of the process, and when it has ended.
+// listen handles the process's messages, and then its exit.
 func (m *member) listen(words *os.File) {
 	defer close(m.heard)
 	err := listen(words, m.hear)
@@ -328,7 +326,7 @@ func (m *member) listen(words *os.File) {
 	if err != nil {
 		m.arena.fail(fmt.Errorf("words of %s: %w", m.name, err))
 	}
-	m.arena.net.Place(web.Host(m.name)) // nowhere: the port is free for other processes
+	m.arena.net.Place(web.Host(m.name)) // clears the address, because another process may reuse the port
 	ended := m.child.Err()
 	closeAll(m.stdin)
 	m.mu.Lock()
@@ -351,7 +349,7 @@ func (m *member) hear(w word) {
 	case w.Serves != "":
 		m.arena.net.Place(web.Host(m.name), w.Serves)
 	case w.Open:
-		m.owner = w.Owner // before anybody asks
+		m.owner = w.Owner // read only after open is closed
 		close(m.open)
 	case w.Ready:
 		close(m.ready)
@@ -384,8 +382,7 @@ func (m *member) note(f func()) {
 	f()
 }
 
-// kill ends the process as kill -9 does. What it had said is in when it
-// returns.
+// kill sends SIGKILL, and waits until all messages of the process are read.
 func (m *member) kill() error {
 	m.note(func() { m.dismissed = true })
 	if err := m.child.Kill(); err != nil {
@@ -395,9 +392,8 @@ func (m *member) kill() error {
 	return nil
 }
 
-// close lets the process end in good order, and kills it if it does not in
-// time or the run fails. It reports what was left in the process, nil if it had
-// to be killed.
+// close shuts the process down, and kills it if that takes too long or the run fails. It returns
+// the process's leaks, or nil after a kill.
 func (m *member) close(within time.Duration) *left {
 	m.note(func() { m.dismissed = true })
 	m.order(order{Close: true})
@@ -415,8 +411,7 @@ func (m *member) close(within time.Duration) *left {
 	return m.left
 }
 
-// resume lets the process go on. One that stops itself this very moment goes on
-// as well.
+// resume continues the process, even if it is just about to pause itself.
 func (m *member) resume() error {
 	for {
 		if err := m.child.Continue(); err != nil && !m.child.Ended() {
@@ -432,15 +427,14 @@ func (m *member) resume() error {
 	}
 }
 
-// stopAt tells the process where to stop itself.
+// stopAt sets the points at which the process pauses itself.
 func (m *member) stopAt(points []workload.Point) { m.order(order{Stops: &stops{Points: points}}) }
 
-// A trap waits for a host's process, whichever it is by then, to come to a
-// point of its work.
+// A trap waits for a host's current or later process to reach a point of its workload.
 type trap struct {
 	name   string
 	point  workload.Point
-	sprung chan struct{} // closed when it has
+	sprung chan struct{} // closed when it reaches the point
 }
 
 // Await implements nemesis.Arena.
@@ -467,14 +461,14 @@ func (a *arena) Await(ctx context.Context, f *plan.Fault, name string) nemesis.T
 	return nil
 }
 
-// tellLocked tells the host's process where its traps are.
+// tellLocked sends the points of a host's traps to its process.
 func (a *arena) tellLocked(name string) {
 	if m := a.members[name]; m != nil {
 		m.stopAt(a.points(name))
 	}
 }
 
-// points returns where a host's process is to stop itself.
+// points returns the points at which a host's process must pause itself.
 func (a *arena) points(name string) []workload.Point {
 	points := []workload.Point{}
 	for _, s := range a.traps {
@@ -485,8 +479,8 @@ func (a *arena) points(name string) []workload.Point {
 	return points
 }
 
-// sprung takes the word of a process that stops itself at a point. Where nobody
-// waits for that any more it goes on.
+// sprung handles a process's message that it pauses at a point. It resumes the process if no
+// trap waits for that point any more.
 func (a *arena) sprung(m *member, at workload.Point) {
 	a.mu.Lock()
 	i := slices.IndexFunc(a.traps, func(s *trap) bool { return s.name == m.name && s.point == at })
@@ -501,7 +495,7 @@ func (a *arena) sprung(m *member, at workload.Point) {
 	}
 }
 
-// release lets a process that stops itself go on, once it has stopped.
+// release waits until the process has paused itself, and resumes it.
 func (m *member) release() {
 	for !m.child.Ended() {
 		if stopped, err := m.child.Stopped(); err != nil || stopped {

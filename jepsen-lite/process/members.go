@@ -16,9 +16,9 @@ import (
 	"example.com/tenure/jepsen-lite/workload"
 )
 
-// Which data a node has, and where it is.
+// This file has the faults that change a node's data directory or address.
 
-// move has nodes start again at another address, or at their own.
+// move restarts nodes at another address if away is set, and otherwise at their original one.
 func (a *arena) move(ctx context.Context, hosts []string, away bool) error {
 	restart, err := a.processes.Take(ctx, &plan.Fault{Kind: plan.Kill}, hosts)
 	if err != nil {
@@ -32,10 +32,9 @@ func (a *arena) move(ctx context.Context, hosts []string, away bool) error {
 	return restart(ctx)
 }
 
-// loseDisks has nodes start again with empty folders, under the flags that they
-// always had, while a majority runs without them. It is over when they are members
-// again: in the places of their former selves, or as new ones if those were removed
-// from the cluster before.
+// loseDisks restarts nodes with empty data directories and unchanged flags, while a majority
+// keeps running. The fault is healed when they are members again. Each replaces its former
+// incarnation, or joins as a new member if that was removed.
 func (a *arena) loseDisks(ctx context.Context, f *plan.Fault, hosts []string) (nemesis.Heal, error) {
 	if !a.losing.TryLock() {
 		a.note("no disk was lost: another one is being replaced")
@@ -75,15 +74,15 @@ func (a *arena) loseDisks(ctx context.Context, f *plan.Fault, hosts []string) (n
 	}, nil
 }
 
-// removalTakes bounds how long a removal is tried: another fault may keep the others
-// from it until this one is taken.
+// removalTakes limits the attempts to remove a node, because another fault can block the removal
+// until this one has been injected.
 const removalTakes = 5 * time.Second
 
-// remove takes a node out of the cluster while it runs, as the command does. Under
-// other faults that may be in vain: then the node loses its disk, and no more.
+// remove removes a running node, as 'tenure remove' does. If other faults prevent that, the node
+// only loses its disk.
 func (a *arena) remove(ctx context.Context, name string) {
 	m := a.member(name)
-	m.note(func() { m.dismissed = true }) // it stops when it hears of it
+	m.note(func() { m.dismissed = true }) // a removed node exits
 	var others []string
 	for i := range a.Plan.Nodes {
 		other := a.member(plan.NodeName(i))
@@ -108,7 +107,7 @@ func (a *arena) awaitReady(ctx context.Context, nodes []string) error {
 	for begun := a.Now(); ctx.Err() == nil; a.sleep(20 * time.Millisecond) {
 		waits := ""
 		for _, name := range nodes {
-			if !a.member(name).isReady() { // another fault may have started it anew
+			if !a.member(name).isReady() { // another fault may have restarted it
 				waits = name
 			}
 		}
@@ -131,9 +130,9 @@ func (m *member) isReady() bool {
 	}
 }
 
-// startTwins starts a second process of each node's name beside it, at another
-// address and with an empty folder or a copy of the node's. It may be refused,
-// and must change nothing.
+// startTwins starts a second process with each node's name, at another address. Its data
+// directory is empty or a copy of the node's. The cluster may refuse it, and it must change
+// nothing.
 func (a *arena) startTwins(ctx context.Context, f *plan.Fault, hosts []string) (nemesis.Heal, error) {
 	var twins []*member
 	for _, name := range hosts {
@@ -149,7 +148,7 @@ func (a *arena) startTwins(ctx context.Context, f *plan.Fault, hosts []string) (
 				a.note("the directory of " + name + " was not copied: the node is not ready")
 				continue
 			}
-			goOn, err := a.processes.Take(ctx, &plan.Fault{Kind: plan.Pause}, []string{name}) // so that the copy is one of an instant
+			goOn, err := a.processes.Take(ctx, &plan.Fault{Kind: plan.Pause}, []string{name}) // for a consistent copy
 			if err != nil {
 				return nil, err
 			}
@@ -171,7 +170,7 @@ func (a *arena) startTwins(ctx context.Context, f *plan.Fault, hosts []string) (
 			if err := twin.kill(); err != nil {
 				return err
 			}
-			a.net.Place(twin.name) // nowhere
+			a.net.Place(twin.name) // clears the address
 		}
 		return nil
 	}, nil
@@ -181,8 +180,8 @@ func twinOf(node string) string { return node + "-twin" }
 
 func (a *arena) note(text string) { a.Record(history.Event{Kind: history.Note, Msg: text}) }
 
-// killWithWill kills replicas, and then does what the parents do that package
-// lastwill gives them. Under other faults it may be in vain.
+// killWithWill kills replicas and releases their leases, as package lastwill does. Other faults
+// can prevent the release.
 func (a *arena) killWithWill(ctx context.Context, hosts []string) (nemesis.Heal, error) {
 	restart, err := a.processes.Take(ctx, &plan.Fault{Kind: plan.KillHolder}, hosts)
 	if err != nil {

@@ -19,18 +19,17 @@ func now() (time.Duration, error) {
 	return time.Duration(ts.Nano()), nil
 }
 
-// stopMyself stops this process as SIGSTOP does, before the calling goroutine
-// makes another step. It returns when the process goes on.
+// stopMyself pauses this process with SIGSTOP before the calling goroutine continues. It returns
+// when the process is resumed.
 func stopMyself() error {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
-	// To this very thread: one that is sent to the process may be taken by
-	// another, while this one goes on for a moment.
+	// Signal this thread. Another thread could handle a signal to the process while this one keeps
+	// running briefly.
 	return unix.Tgkill(unix.Getpid(), unix.Gettid(), unix.SIGSTOP)
 }
 
-// descriptors lists what the open files of this process are, without those that
-// the runtime has for itself from the first connection on.
+// descriptors lists this process's open files, except those of Go's poller.
 func descriptors() []string {
 	entries, err := os.ReadDir("/proc/self/fd")
 	if err != nil {
@@ -38,15 +37,14 @@ func descriptors() []string {
 	}
 	var open []string
 	for _, fd := range entries {
-		if of, err := os.Readlink("/proc/self/fd/" + fd.Name()); err == nil && !strings.HasPrefix(of, "anon_inode:") { // an error: it was that of the listing
+		if of, err := os.Readlink("/proc/self/fd/" + fd.Name()); err == nil && !strings.HasPrefix(of, "anon_inode:") { // the listing's own descriptor is already closed
 			open = append(open, of)
 		}
 	}
 	return open
 }
 
-// limitDescriptors lets a process open hardly more files and connections than it
-// has, and returns what takes that back.
+// limitDescriptors limits a process to slightly more descriptors than it has open.
 func limitDescriptors(pid int) (undo func(), err error) {
 	open, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", pid))
 	if err != nil {
@@ -55,12 +53,11 @@ func limitDescriptors(pid int) (undo func(), err error) {
 	return limit(pid, unix.RLIMIT_NOFILE, uint64(len(open))+2)
 }
 
-// moreMemory is what a process can have on top of what it has when its memory is
-// limited: three arenas of Go's heap.
+// moreMemory is how much a process can still allocate under limitMemory: three arenas of Go's
+// heap.
 const moreMemory = 192 << 20
 
-// limitMemory lets a process have little more memory than it has, and returns what
-// takes that back.
+// limitMemory limits a process to its current memory plus moreMemory.
 func limitMemory(pid int) (undo func(), err error) {
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	if err != nil {
@@ -82,6 +79,6 @@ func limit(pid, resource int, most uint64) (undo func(), err error) {
 	if err := unix.Prlimit(pid, resource, &unix.Rlimit{Cur: min(most, before.Max), Max: before.Max}, nil); err != nil {
 		return nil, err
 	}
-	free := unix.Rlimit{Cur: before.Max, Max: before.Max}              // and not what another fault had left
+	free := unix.Rlimit{Cur: before.Max, Max: before.Max}              // before.Cur may be another fault's limit
 	return func() { _ = unix.Prlimit(pid, resource, &free, nil) }, nil // it may have ended
 }
