@@ -8,17 +8,16 @@ import (
 	"example.com/tenure/jepsen-lite/plan"
 )
 
-// Of the keys that are held in batches, a replica tries for so many of the
-// others' in a round, and ends so many tenures.
+// In each round, a replica tries to acquire some of the other replicas' keys, and releases some
+// of its own.
 const (
 	mostGuests = 8
 	mostEnded  = 3
 )
 
-// A batcher holds a share of many keys, which its holder renews in batches,
-// and tries for a few of those that belong to other replicas. What it loses
-// while it stands still, and what it ends, is in the midst of its batches: the
-// neighbours must not notice.
+// A batcher holds a share of many keys, which its holder renews in batches. It also tries to
+// acquire a few keys of other replicas. A key that it loses or releases must not affect the
+// other keys of the same batch.
 type batcher struct {
 	*Process
 	keys   []string
@@ -43,7 +42,7 @@ func (b *batcher) run() {
 	}
 }
 
-// drop lets leases go that are over.
+// drop removes the leases that are no longer valid.
 func (b *batcher) drop() {
 	for key, l := range b.leases {
 		if l.Err() != nil {
@@ -52,8 +51,8 @@ func (b *batcher) drop() {
 	}
 }
 
-// missing returns the keys of the share that are not held, and some of the
-// others', which are neighbours.
+// missing returns the keys of its share that it does not hold, and a few adjacent keys of other
+// replicas.
 func (b *batcher) missing() []string {
 	var keys []string
 	first := b.rng.IntN(len(b.keys))
@@ -77,8 +76,8 @@ func (b *batcher) acquire(keys []string) {
 	}
 }
 
-// look asks the gates, and writes a few of their answers down. A lease whose
-// gate nobody asks is let go by its holder once it was resumed.
+// look checks the gates, and records a few of the results. Without these checks, the holder
+// would give up a lease that has resumed.
 func (b *batcher) look() {
 	for _, key := range b.keys {
 		l := b.leases[key]
@@ -92,7 +91,7 @@ func (b *batcher) look() {
 	}
 }
 
-// end releases a few tenures, some of them with their copies forgotten.
+// end releases a few leases, and forgets the copies of some of them.
 func (b *batcher) end() {
 	ctx, cancel := context.WithTimeout(b.ctx, b.ttl())
 	defer cancel()
@@ -102,7 +101,7 @@ func (b *batcher) end() {
 			continue
 		}
 		if b.rng.IntN(3) == 0 {
-			_, _ = l.Forget(ctx) // the history has its answer
+			_, _ = l.Forget(ctx) // the history records the result
 		}
 		if err := l.Release(ctx); err != nil {
 			b.note(l.Key(), err)

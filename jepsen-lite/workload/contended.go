@@ -12,15 +12,13 @@ import (
 	"example.com/tenure/jepsen-lite/history"
 )
 
-// A contender is a replica's wish for one key. It takes the key when it can,
-// waiting in the queue or not, recovers the durable copy, writes to it for a while
-// and gives the key up.
+// A contender competes for one key. It acquires the key with or without waiting, recovers the
+// durable copy, writes to it for a while, and releases the key.
 type contender struct {
 	*Process
 	key string
 	rng *rand.Rand
-	// forgot says that something was forgotten, so that it need not be at the
-	// next chance.
+	// forgot is set after the first forget, which makes further ones optional.
 	forgot bool
 }
 
@@ -37,7 +35,7 @@ func (p *Process) contend(workload string) {
 	}
 }
 
-// between draws a duration from low to less than high.
+// between returns a random duration in [low, high).
 func between(rng *rand.Rand, low, high time.Duration) time.Duration {
 	return low + time.Duration(rng.Int64N(int64(high-low)))
 }
@@ -61,7 +59,7 @@ func (c *contender) acquire() (*holder.Lease, error) {
 	return c.holder.Acquire(ctx, c.key)
 }
 
-// serve works under a lease until it is over or given up.
+// serve reads and writes until the lease is lost or released.
 func (c *contender) serve(t *tenant) {
 	err := t.recover()
 	for n := c.rng.IntN(mostWork); n > 0 && err == nil; n-- {
@@ -86,11 +84,10 @@ func resumable(err error) bool {
 	return errors.As(err, &fenced) && fenced.Reason == tenure.LeaseExpiredLocally
 }
 
-// mostForgotten bounds the writes under which a key is forgotten.
+// mostForgotten limits the writes that run concurrently with a forget.
 const mostForgotten = 100
 
-// giveUp ends a tenure, and sometimes forgets the key's copies first, or with
-// it.
+// giveUp releases a lease. Sometimes it forgets the key's copies before or with the release.
 func (c *contender) giveUp(t *tenant) {
 	ctx, cancel := context.WithTimeout(c.ctx, 2*c.ttl())
 	defer cancel()
@@ -116,7 +113,7 @@ func (c *contender) giveUp(t *tenant) {
 	}
 }
 
-// forget forgets the key's copies, however often it has to be asked.
+// forget forgets the key's copies, with retries.
 func (c *contender) forget(ctx context.Context, t *tenant) {
 	for {
 		_, err := t.lease.Forget(ctx)
@@ -127,8 +124,8 @@ func (c *contender) forget(ctx context.Context, t *tenant) {
 	}
 }
 
-// forgetWhileWriting forgets the key's copies under another goroutine's writes:
-// from the moment that the forget is sent none of them may be acknowledged.
+// forgetWhileWriting forgets the key's copies while another goroutine writes. No write may be
+// acknowledged once the forget has been sent.
 func (c *contender) forgetWhileWriting(ctx context.Context, t *tenant) {
 	var writing sync.WaitGroup
 	writing.Go(func() {
@@ -140,15 +137,14 @@ func (c *contender) forgetWhileWriting(ctx context.Context, t *tenant) {
 	writing.Wait()
 }
 
-// A tenant does a tenure's work on its durable layer, and writes down what is
-// done.
+// A tenant reads and writes a key's durable copy during one tenure, and records each operation.
 type tenant struct {
 	*Process
 	lease *holder.Lease
 	layer copies
 }
 
-// recover takes over from the tenures before.
+// recover takes over the data of earlier tenures.
 func (t *tenant) recover() error {
 	op := t.begin(history.Event{F: history.Recover, Forgotten: t.lease.ForgottenAtEpoch()}, t.lease)
 	from, values, err := t.layer.succeed(t.lease)
@@ -211,14 +207,13 @@ func (t *tenant) read() error {
 	})
 }
 
-// A glance is a look at both clocks just before a gate is asked. The gate
-// passes at that instant or later, so that one which passed at the glance
-// already says too little and never too much.
+// A glance is a reading of both clocks just before a gate check. The check happens at that time
+// or later, so the history never overstates how long a gate was open.
 type glance struct{ at, reading time.Duration }
 
 func (p *Process) glance() glance { return glance{p.cfg.Journal.Now(), p.cfg.Clock.Now()} }
 
-// gate writes down that the lease's gate passed, after a glance.
+// gate records that a gate check has passed, with the times read before it.
 func (p *Process) gate(l *holder.Lease, n int, value uint64, before glance) {
 	p.record(history.Event{
 		T: before.at, Kind: history.Gate, Key: l.Key(), Owner: l.Owner(), Epoch: l.Epoch(), N: n, Value: value, Reading: before.reading,

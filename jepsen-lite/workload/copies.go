@@ -17,14 +17,14 @@ var (
 	errForeign = errors.New("a copy or a seal above the own epoch")
 )
 
-// copies is the durable layer over the arena's copies, as one tenure uses it. A
-// freeze may come at every step.
+// copies implements fenced storage on the arena's copies, for one tenure. The process can be
+// paused at every step.
 type copies struct {
 	*Process
-	rng *rand.Rand // of how long each step takes
+	rng *rand.Rand // chooses each step's duration
 }
 
-// step lets one step of the layer take its time.
+// step simulates the latency of one storage operation.
 func (c copies) step() error {
 	if !c.sleep(between(c.rng, 200*time.Microsecond, 4*time.Millisecond)) {
 		return errDead
@@ -32,7 +32,7 @@ func (c copies) step() error {
 	return nil
 }
 
-// at comes to a point, and takes the time of a step after it.
+// at passes a point at which a fault can be injected, and then waits for one step.
 func (c copies) at(point Point) error {
 	if !c.cfg.Pass(point) {
 		return errDead
@@ -40,8 +40,8 @@ func (c copies) at(point Point) error {
 	return c.step()
 }
 
-// succeed takes over from the tenures before: it seals, reads and publishes. It
-// returns the epoch of the copy that it started from, 0 for none, and what is in it.
+// succeed takes over from earlier tenures: it seals, reads and publishes. It returns the epoch
+// and the values of the copy that it read. The epoch is 0 if there was none.
 func (c copies) succeed(l *holder.Lease) (from uint64, values history.Set, err error) {
 	if err := c.at(Acquired); err != nil {
 		return 0, nil, err
@@ -95,8 +95,7 @@ func (c copies) newest(l *holder.Lease) (uint64, history.Set, error) {
 	return found, c.cfg.Copies(Command{F: Read, Key: l.Key(), Epoch: found}).Values, nil
 }
 
-// put writes to the lease's copy, and then looks whether its epoch has been sealed.
-// It returns the seal that it found.
+// put writes to the lease's copy, and then checks and returns the seal.
 func (c copies) put(l *holder.Lease, value uint64) (sealed uint64, err error) {
 	if err := c.at(BeforeWrite); err != nil {
 		return 0, err
@@ -117,8 +116,7 @@ func (c copies) read(l *holder.Lease) (history.Set, error) {
 	return c.cfg.Copies(Command{F: Read, Key: l.Key(), Epoch: l.Epoch()}).Values, c.step()
 }
 
-// A Command is one step on the durable copies of a key. Each step takes effect
-// at once and as a whole.
+// A Command is one atomic operation on the durable copies of a key.
 type Command struct {
 	F      string      `json:"f"` // one of the constants below
 	Key    string      `json:"key"`
@@ -127,13 +125,13 @@ type Command struct {
 	Values history.Set `json:"values,omitempty"`
 }
 
-// What a command does.
+// The operations of a [Command].
 const (
-	Next    = "next"    // gives a value that nobody has written yet
-	Seal    = "seal"    // raises the seal to Epoch, unless it is higher; gives the seal
-	Look    = "look"    // gives the seal
-	List    = "list"    // gives the epochs of all copies
-	Read    = "read"    // gives the values in the copy of Epoch
+	Next    = "next"    // returns a value that has not been written yet
+	Seal    = "seal"    // raises the seal to at least Epoch, and returns it
+	Look    = "look"    // returns the seal
+	List    = "list"    // returns the epochs of all copies
+	Read    = "read"    // returns the values in the copy of Epoch
 	Write   = "write"   // adds Value to the copy of Epoch
 	Publish = "publish" // makes Values the copy of Epoch
 
@@ -141,7 +139,7 @@ const (
 	purge     = "purge"      // removes the copies below Epoch
 )
 
-// An Answer is what a command gives.
+// An Answer is the result of a [Command].
 type Answer struct {
 	Value  uint64      `json:"value,omitempty"`
 	Values history.Set `json:"values,omitempty"`
@@ -149,8 +147,8 @@ type Answer struct {
 	Sealed uint64      `json:"sealed,omitempty"`
 }
 
-// Registers are durable copies in memory: of each key a set of values an
-// epoch, kept as the durable layer's rule demands.
+// Registers simulates fenced storage in memory. For each key, it keeps a seal and one set of
+// values per epoch.
 type Registers struct {
 	mu   sync.Mutex
 	keys map[string]*register
@@ -159,13 +157,13 @@ type Registers struct {
 type register struct {
 	copies map[uint64]history.Set
 	sealed uint64
-	values uint64 // given ever
+	values uint64 // how many values Next has returned
 }
 
 // NewRegisters returns registers without any copy.
 func NewRegisters() *Registers { return &Registers{keys: make(map[string]*register)} }
 
-// Do carries a command out.
+// Do executes a command.
 func (r *Registers) Do(c Command) Answer {
 	r.mu.Lock()
 	defer r.mu.Unlock()

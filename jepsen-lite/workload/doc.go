@@ -1,14 +1,12 @@
-// Package workload is what replicas do in a run: they acquire keys, write to
-// durable copies through the gate, hand over, forget. It runs in any arena,
-// which gives each incarnation of a replica its store, its clock, the journal
-// that it writes down everything in, and the durable copies of the keys.
+// Package workload implements the replicas of a test run. They acquire keys, write to durable
+// copies through the gate, hand keys over and forget them. The arena gives each incarnation of a
+// replica a lease store, a clock, a journal for its events, and the durable copies.
 //
-// All that is written down is written by whoever decides: an invocation before
-// the request leaves, a completion after the answer came, a gate with a reading
-// of the clock from before it was asked. A process that stands still at any
-// step never makes the history claim more than what is so.
+// A replica records an invocation before it sends the request, and a completion after it
+// receives the response. It records a gate check with a clock reading from before the check. A
+// pause at any step therefore cannot make the history claim more than what happened.
 //
 //	p, err := workload.Start(ctx, workload.Config{Name: "r1", Store: client, ...})
 //	...
-//	p.Close() // releases all that it holds; a process that is dead does not
+//	p.Close() // releases its leases, unless it has been killed
 package workload

@@ -18,28 +18,27 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// An Observer looks at the keys of a plan from beside while replicas work with
-// them, and writes down what it is told: linearizable reads and local lookups.
-// One is for one goroutine, for its source of randomness is.
+// An Observer records linearizable reads and local lookups of a plan's keys while the replicas
+// use them. It is not safe for concurrent use.
 type Observer struct {
 	Plan    *plan.Plan
 	Journal Journal
 	Rand    *rand.Rand
 }
 
-// pause waits for a time below most, and reports whether ctx goes on.
+// pause waits for a random time below most, and returns false if ctx is cancelled.
 func (o *Observer) pause(ctx context.Context, most time.Duration) bool {
 	return nemesis.Sleep(ctx, time.Duration(o.Rand.Int64N(int64(most))))
 }
 
 const (
-	readWithin = time.Second            // is how long a read may take
-	readEvery  = 200 * time.Millisecond // at most
+	readWithin = time.Second            // the timeout of a read
+	readEvery  = 200 * time.Millisecond // the longest pause between reads
 )
 
-// Read reads keys linearizably, one now and then, until ctx ends. name is the
-// client's in the history. A client that knows one node only may ask the one
-// that believes to lead and does not any more.
+// Read makes linearizable reads at random intervals until ctx is cancelled. name identifies the
+// client in the history. A client with only one node's address can test a deposed leader that
+// still believes that it leads.
 func (o *Observer) Read(ctx context.Context, name string, c *client.Client) {
 	for o.pause(ctx, readEvery) {
 		o.readOnce(ctx, name, c)
@@ -64,8 +63,8 @@ func (o *Observer) readOnce(ctx context.Context, name string, c *client.Client) 
 	o.Journal.Record(e)
 }
 
-// LookUp looks keys up on the nodes that pick returns, nil for none just now,
-// one in every time that is below most, until ctx ends.
+// LookUp makes local lookups at random intervals below most, until ctx is cancelled. pick
+// selects the node for each, and returns nil if none is available.
 func (o *Observer) LookUp(ctx context.Context, most time.Duration, pick func() (name string, n *node.Node)) {
 	if !o.Plan.Logged() {
 		return
@@ -82,8 +81,8 @@ func (o *Observer) LookUp(ctx context.Context, most time.Duration, pick func() (
 	}
 }
 
-// Quiet is how long a watch has to have told nothing before what it has not
-// told of what its node had applied counts as left out.
+// Quiet is how long a watch must be silent before an applied change that it has not delivered
+// counts as missing.
 const Quiet = time.Second
 
 var eventNames = map[tenure.EventKind]string{
@@ -91,9 +90,9 @@ var eventNames = map[tenure.EventKind]string{
 	tenure.EventForgotten: history.Forgotten, tenure.EventMissed: history.Missed,
 }
 
-// Watch writes down what a watch of all keys tells on a node's run-th
-// incarnation, until the node ends, or ctx has ended and nothing more is told.
-// An error says that the node had ended before.
+// Watch records the events of a watch of all keys. run is the number of the node's incarnation.
+// It returns when the node stops, or when ctx is cancelled and no more events arrive. It returns
+// an error if the node has already stopped.
 func Watch(ctx context.Context, j Journal, name string, run int, n *node.Node) error {
 	if err := n.Err(); err != nil {
 		return err
@@ -132,13 +131,13 @@ func Watch(ctx context.Context, j Journal, name string, run int, n *node.Node) e
 			bound(history.Stood, applied)
 			return nil
 		case err != nil:
-			return nil // the node has ended, and with it what is to be told
+			return nil // the node has stopped
 		}
 	}
 }
 
-// LogEvents returns the commands of a committed entry as a history has them, and
-// of the cluster's settings the epoch that is below all others.
+// LogEvents converts the commands of a committed entry to history events, including the base
+// epoch from the cluster's settings.
 func LogEvents(entry *raft.Log, stored time.Duration) ([]history.Event, error) {
 	commands, err := fsm.DecodeEntry(entry.Data)
 	if err != nil {

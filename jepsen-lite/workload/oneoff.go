@@ -9,9 +9,8 @@ import (
 	"example.com/tenure/jepsen-lite/plan"
 )
 
-// A locker takes one key after the other for a short while, as package lock does:
-// the record goes with the tenure, also where the process died and nobody released
-// it.
+// A locker briefly holds one key after another, as package lock does. Each record is removed at
+// the end of its tenure, even if the process dies without a release.
 type locker struct {
 	*Process
 	rng *rand.Rand

@@ -20,32 +20,29 @@ import (
 	"example.com/tenure/node"
 )
 
-// A Journal is where a process writes down what it does. All methods can be
-// called concurrently, and block for no fault.
+// A Journal records a process's events. Its methods are safe for concurrent use, and no fault
+// blocks them.
 type Journal interface {
-	// Now returns how long the run goes on, on the clock that is common to all
-	// of its processes.
+	// Now returns the time since the start of the run, on the clock that all processes share.
 	Now() time.Duration
-	// Record writes an event. One without an instant has the present one.
+	// Record writes an event. An event without a time gets the current time.
 	Record(e history.Event)
-	// NextID returns an id of an operation that no process of the run has had.
+	// NextID returns an operation ID that is unique within the run.
 	NextID() uint64
 }
 
-// A Clock is the clock of one process, which may run at another rate than true
-// time.
+// A Clock is the clock of one process. It can run faster or slower than real time.
 type Clock interface {
 	tenure.Clock
-	// After returns how long it takes in true time until the clock reads t, if
-	// it keeps its rate, and whether it ever does.
+	// After returns the real time until the clock reads t at its current rate. ever is false if it
+	// never will.
 	After(t time.Duration) (wait time.Duration, ever bool)
 }
 
-// A Point is a step of a process's work at which it may be made to stand still
-// or to die: see the plan's constants, of which these are.
+// A Point is a step of a workload at which a fault can pause or kill the process.
 type Point string
 
-// The points.
+// These points correspond to the constants of package plan.
 const (
 	BeforeWrite Point = plan.BeforeWrite
 	AfterWrite  Point = plan.AfterWrite
@@ -57,21 +54,20 @@ const (
 
 var errDead = errors.New("the process is dead")
 
-// A Config says what an incarnation of a replica works with. Everything but
-// Calm, Pass, Logger and Network is required.
+// A Config configures one incarnation of a replica. All fields except Calm, Pass, Logger and
+// Network are required.
 type Config struct {
 	Name    string     // of the replica
 	Plan    *plan.Plan // keys, TTL, margin, seed and workloads
 	Store   fleet.Cluster
 	Clock   Clock
 	Journal Journal
-	Copies  func(Command) Answer // carries a step on the durable copies out, which outlive every process
-	Calm    time.Duration        // from when on, by the journal, nothing strikes any more
+	Copies  func(Command) Answer // executes a command on the durable copies, which outlive the process
+	Calm    time.Duration        // the journal's time after which no fault is injected
 
-	// Pass is called at every step. It blocks while the process is made to
-	// stand still, and reports whether it lives. At is "" but where the work
-	// has come to a point. Nil always passes: a process that its system stops and kills
-	// need not do anything about it.
+	// Pass is called at every step. It blocks while the process is paused, and returns false once it
+	// has been killed. at is empty unless the step is a [Point]. Pass can be nil if signals pause
+	// and kill the process.
 	Pass func(at Point) bool
 
 	Logger hclog.Logger
@@ -83,19 +79,19 @@ type Config struct {
 	Folder string
 }
 
-// A Process is one incarnation of a replica at its work.
+// A Process is one running incarnation of a replica.
 type Process struct {
 	cfg    Config
-	store  *recorder // writes down what goes through it
+	store  *recorder // records all requests and responses
 	holder *holder.Holder
 
-	ctx    context.Context // of its work
+	ctx    context.Context // cancelled to stop the workloads
 	cancel context.CancelFunc
 	work   sync.WaitGroup
 }
 
-// Start starts a process and the plan's workloads in it. They end with ctx, or
-// at Close, which has to be called in any case.
+// Start starts a process that runs the plan's workloads until ctx is cancelled or Close is
+// called. The caller must call Close in either case.
 func Start(ctx context.Context, cfg Config) (*Process, error) {
 	if cfg.Pass == nil {
 		cfg.Pass = func(Point) bool { return true }
@@ -120,7 +116,7 @@ func Start(ctx context.Context, cfg Config) (*Process, error) {
 	return p, nil
 }
 
-// workloads start what each workload of a plan does in a process.
+// workloads has the function that starts each workload.
 var workloads = map[string]func(*Process){
 	plan.Contended: func(p *Process) { p.contend(plan.Contended) },
 	plan.Ledger:    func(p *Process) { p.contend(plan.Ledger) },
@@ -135,8 +131,8 @@ var workloads = map[string]func(*Process){
 // Owner is the name under which the process holds its keys.
 func (p *Process) Owner() string { return p.holder.Owner() }
 
-// Close ends the process. One that lives releases all that it holds, for at
-// most two TTLs.
+// Close stops the process. Unless it has been killed, it tries for up to two TTLs to release its
+// leases.
 func (p *Process) Close() {
 	p.cancel()
 	p.work.Wait()
@@ -149,11 +145,10 @@ func (p *Process) Close() {
 
 func (p *Process) ttl() time.Duration { return time.Duration(p.cfg.Plan.TTL) }
 
-// pass blocks while the process stands still, and reports whether it lives.
+// pass blocks while the process is paused, and returns false once it has been killed.
 func (p *Process) pass() bool { return p.cfg.Pass("") }
 
-// sleep lets time pass for the process, and reports whether it lives and still
-// has work.
+// sleep waits for d, and returns false if the process has been killed or closed.
 func (p *Process) sleep(d time.Duration) bool {
 	nemesis.Sleep(p.ctx, d)
 	return p.pass() && p.ctx.Err() == nil
@@ -169,15 +164,15 @@ func (p *Process) note(key string, err error) {
 	p.record(history.Event{Kind: history.Note, Key: key, Msg: p.cfg.Name + ": " + err.Error()})
 }
 
-// rng returns the source of one goroutine's chance: the plan's seed, and
-// another one for each incarnation and purpose.
+// rng returns a source of randomness for one goroutine, derived from the plan's seed, the
+// incarnation and the purpose.
 func (p *Process) rng(purpose string) *rand.Rand {
 	h := fnv.New64a()
 	_, _ = h.Write([]byte(p.holder.Owner() + purpose)) // never fails
 	return rand.New(rand.NewPCG(p.cfg.Plan.Seed, h.Sum64()))
 }
 
-// An operation is one on a durable copy, as it is written down.
+// An operation is a recorded operation on a durable copy.
 type operation struct {
 	process *Process
 	id      uint64
@@ -198,7 +193,7 @@ func (o operation) end(e history.Event) {
 	}
 }
 
-// unknown completes an operation whose effect may be there or not.
+// unknown completes an operation that may or may not have taken effect.
 func (o operation) unknown(why error) {
 	o.end(history.Event{Kind: history.Info, Err: why.Error()})
 }

@@ -13,19 +13,17 @@ import (
 	"example.com/tenure/jepsen-lite/plan"
 )
 
-// A recorder is the cluster as a process's holder has it. It writes down what is
-// asked before it is sent and what is answered before the holder has it, an
-// operation for each key, and stands still while the process does.
+// A recorder wraps a holder's store, and records one operation per key. It records a request
+// before sending it, and a response before returning it. It blocks while the process is paused.
 type recorder struct {
 	process *Process
 	late    delayer
 }
 
-// call sends a batch. Its asks are events without an id, and answer makes the
-// completion of a granted one.
+// call sends and records a batch. asks are the invocations, still without their IDs.
 func (r *recorder) call(ctx context.Context, asks []history.Event, send func(context.Context) []tenure.Result) []tenure.Result {
 	p := r.process
-	sent, reading := p.cfg.Journal.Now(), p.cfg.Clock.Now() // what comes between this and the request counts as its way
+	sent, reading := p.cfg.Journal.Now(), p.cfg.Clock.Now() // any later delay counts as transit time
 	ctx, cancel := r.delay(ctx, asks)
 	defer cancel()
 	if !p.pass() {
@@ -47,7 +45,7 @@ func (r *recorder) call(ctx context.Context, asks []history.Event, send func(con
 			continue
 		}
 		p.record(completion(asks[i], result))
-		mine := strings.HasPrefix(asks[i].Owner, p.cfg.Name+"/") // and not that of a planner which makes a record
+		mine := strings.HasPrefix(asks[i].Owner, p.cfg.Name+"/") // excludes a planner that creates a record
 		if result.Err == nil && mine && (asks[i].F == history.Acquire || asks[i].F == history.Renew) {
 			r.recordHold(asks[i], result.Grant, sent, reading)
 		}
@@ -55,9 +53,8 @@ func (r *recorder) call(ctx context.Context, asks []history.Event, send func(con
 	return results
 }
 
-// tells reports whether the history has what is asked for a key: of a fleet's keys
-// only those of its tenants. The others are forgotten by themselves, which no
-// checker understands.
+// tells reports whether a request belongs in the history. Of a fleet's keys, only the tenants'
+// do. The others are forgotten automatically, which the checkers do not model.
 func (r *recorder) tells(ask *history.Event) bool {
 	return !strings.HasPrefix(ask.Key, plan.FleetName+"/") || strings.HasPrefix(ask.Key, plan.TenantPrefix) && !strings.HasPrefix(ask.Key, plan.TenantPrefix+guestPrefix)
 }
@@ -70,7 +67,7 @@ func refuse(n int) []tenure.Result {
 	return out
 }
 
-// completion makes the event of an answer.
+// completion returns the event for a response.
 func completion(ask history.Event, r tenure.Result) history.Event {
 	e := history.Event{Kind: history.OK, ID: ask.ID, Key: ask.Key, F: ask.F}
 	if r.Err == nil {
@@ -103,13 +100,12 @@ func completion(ask history.Event, r tenure.Result) history.Event {
 	return e
 }
 
-// recordHold writes down until when the holder may take a grant for held, by
-// the rule of the design and not by the holder's own reckoning.
+// recordHold records a grant's fence. It computes the fence independently of the holder.
 func (r *recorder) recordHold(ask history.Event, g tenure.Grant, sent, reading time.Duration) {
 	p := r.process
 	lasts := min(ask.TTL, g.TTL)
 	margin := time.Duration(p.cfg.Plan.Margin)
-	if lasts > p.ttl() { // clocks drift further apart in it
+	if lasts > p.ttl() { // a longer TTL allows more drift
 		margin = time.Duration(float64(margin) * float64(lasts) / float64(p.ttl()))
 	}
 	until := reading + lasts - margin
@@ -120,7 +116,7 @@ func (r *recorder) recordHold(ask history.Event, g tenure.Grant, sent, reading t
 	now := p.cfg.Journal.Now()
 	left, ever := p.cfg.Clock.After(until)
 	if left == 0 && ever {
-		return // eaten by the round trip: it opens no gate
+		return // the round trip used up the grant, so no gate opens
 	}
 	if ever {
 		e.Fence = now + left
@@ -169,20 +165,19 @@ func (r *recorder) Forget(ctx context.Context, req tenure.ForgetRequest) []tenur
 }
 
 const (
-	delayOne = 5 // of so many grants are renewed late
-	// mostDelayed is how many renewals a request has, at most, that may be
-	// held back: one of many keys would hold back too much.
+	delayOne = 5 // one in this many grants is renewed late
+	// mostDelayed is the largest batch of renewals that may be delayed. A larger one would affect
+	// too many keys.
 	mostDelayed = 4
 )
 
-// A delayer holds some renewals back until shortly before the fence of the
-// grant before, as if the process stood still there. Their answers then come
-// when the holder has nearly stopped. It holds back one at a time: the holder
-// has few calls under way at once, and others must not wait for one.
+// A delayer delays some renewals until shortly before the previous grant's fence, as a pause
+// would. Their responses then arrive when the gate is about to close. It delays one request at a
+// time, because the holder makes few concurrent calls and the others must not wait.
 type delayer struct {
 	mu    sync.Mutex
 	busy  bool
-	grant map[string]history.Event // by key: the newest that was taken
+	grant map[string]history.Event // each key's newest grant
 }
 
 func (d *delayer) granted(hold history.Event) {
@@ -194,8 +189,7 @@ func (d *delayer) granted(hold history.Event) {
 	d.grant[hold.Key] = hold
 }
 
-// wait returns how long a request is held back. After one that is, done has to
-// be called.
+// wait returns how long to delay a request. After a delayed request, the caller must call done.
 func (d *delayer) wait(asks []history.Event, now time.Duration) time.Duration {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -223,8 +217,8 @@ func (d *delayer) done() {
 	d.busy = false
 }
 
-// delay holds a request back, or not. It returns the context to send it with:
-// whoever asked may have given it up meanwhile, but it is on its way.
+// delay may delay a request. It returns the context for sending it, because a request in transit
+// arrives even if its caller has given up.
 func (r *recorder) delay(ctx context.Context, asks []history.Event) (context.Context, context.CancelFunc) {
 	wait := r.late.wait(asks, r.process.cfg.Journal.Now())
 	if wait == 0 {

@@ -16,15 +16,14 @@ import (
 	"example.com/tenure/jepsen-lite/plan"
 )
 
-// A servant is a replica of a fleet of package fleet. It joins, serves tenants,
-// leaves in good order or not, and comes back, also with another version. Until
-// the time at which nothing strikes any more tenants come and go, and some can't be
-// opened here or there. To the end some lists are wrong in ways that a fleet may not
-// believe.
+// A servant is a replica that uses package fleet. It joins, serves tenants, leaves with or
+// without a drain, and returns, sometimes with another version. During the fault phase, tenants
+// are added and removed, and some fail to open. Throughout the run, some tenant lists have
+// errors that the fleet must reject.
 type servant struct {
 	*Process
 	chance *rand.Rand
-	lists  int // that it has read
+	lists  int // how many tenant lists it has read
 }
 
 func (p *Process) serveTenants() {
@@ -37,10 +36,11 @@ func (p *Process) serveTenants() {
 	p.work.Go(p.releaseQuarantines)
 }
 
-// calm reports whether nothing strikes any more.
+// calm reports whether the fault phase is over.
 func (p *Process) calm() bool { return p.cfg.Journal.Now() >= p.cfg.Calm }
 
-// live is one life of the replica: the last one lasts until the end of the run.
+// live joins the fleet once, and serves until it leaves. The last call lasts until the end of
+// the run.
 func (s *servant) live() {
 	cfg := s.config()
 	if s.onDemand() {
@@ -95,7 +95,7 @@ func (s *servant) config() fleet.Config[*tenant] {
 		Open:    s.open,
 		Warm: func(_ context.Context, name string) error {
 			if s.strikes(name+" is cold", 8) {
-				return fmt.Errorf("it can't be warmed up: %w", context.Canceled) // as a pool says that gives up
+				return fmt.Errorf("it can't be warmed up: %w", context.Canceled) // as a connection pool that gives up reports it
 			}
 			s.sleep(time.Millisecond)
 			return nil
@@ -117,8 +117,8 @@ func (s *servant) config() fleet.Config[*tenant] {
 	}
 }
 
-// strikes reports whether something strikes now that comes and goes, one time in
-// so many: the same for all processes that ask for it.
+// strikes reports whether an intermittent failure is active now, with a probability of 1/in. All
+// processes get the same result.
 func (p *Process) strikes(what string, in uint64) bool {
 	return !p.calm() && p.sharedChance(what, in, 4*p.ttl())
 }
@@ -130,7 +130,7 @@ func (p *Process) sharedChance(what string, in uint64, period time.Duration) boo
 	return rand.New(rand.NewPCG(p.cfg.Plan.Seed+uint64(p.cfg.Journal.Now()/period), h.Sum64())).Uint64N(in) == 0
 }
 
-// list returns the tenants that there are now, sometimes late.
+// list returns the current tenants, sometimes after a delay.
 func (s *servant) list(ctx context.Context) ([]fleet.Tenant, error) {
 	if s.strikes("slow list", 4) {
 		s.sleep(s.ttl())
@@ -154,7 +154,7 @@ func (s *servant) list(ctx context.Context) ([]fleet.Tenant, error) {
 	return tenants, ctx.Err()
 }
 
-// open recovers a tenant's durable copy, unless it can't be opened here or anywhere.
+// open recovers a tenant's durable copy, or simulates a failure on this replica or on all.
 func (s *servant) open(_ context.Context, name string, lease *holder.Lease) (*tenant, error) {
 	if s.strikes(name+" is broken", 10) || s.strikes(name+" is broken on "+s.cfg.Name, 5) {
 		return nil, errors.New("it can't be opened")
@@ -168,15 +168,15 @@ func (s *servant) open(_ context.Context, name string, lease *holder.Lease) (*te
 	return t, nil
 }
 
-// tell writes down how far the tenant is open.
+// tell records a change of the tenant's phase.
 func (t *tenant) tell(what string) {
 	if t.pass() {
 		t.record(history.Event{Kind: history.Serve, F: what, Key: t.lease.Key(), Owner: t.lease.Owner(), Epoch: t.lease.Epoch()})
 	}
 }
 
-// ask has clients ask this replica for each tenant, until ctx ends. What it
-// returns waits for them.
+// ask starts clients that send requests for each tenant to this replica until ctx is cancelled.
+// wait waits for them to stop.
 func (s *servant) ask(ctx context.Context, f *fleet.Fleet[*tenant]) (wait func()) {
 	done := make(chan struct{})
 	clients := 0
@@ -199,8 +199,8 @@ func (s *servant) ask(ctx context.Context, f *fleet.Fleet[*tenant]) (wait func()
 	}
 }
 
-// request has the replica do a request for a tenant. Its answer leaves only if Do says so: that is
-// one more pass of the gate.
+// request executes one request for a tenant. It is acknowledged only if Do succeeds, which is
+// one more gate check.
 func (s *servant) request(ctx context.Context, f *fleet.Fleet[*tenant], name string, rng *rand.Rand) {
 	var served *tenant
 	var done glance
@@ -249,8 +249,8 @@ func (s *servant) anyTenant(rng *rand.Rand) string {
 	return strings.TrimPrefix(s.cfg.Plan.AnyKey(rng.IntN), plan.TenantPrefix)
 }
 
-// List implements fleet.Cluster. Nothing that a fleet reads is written down: its
-// log would have to be understood for that.
+// List implements fleet.Cluster. A fleet's reads are not recorded, because the checkers do not
+// model its keys.
 func (r *recorder) List(ctx context.Context, l tenure.Listing) (tenure.Page, error) {
 	if !r.process.pass() {
 		return tenure.Page{}, errDead
@@ -268,7 +268,7 @@ func (r *recorder) Watch(o tenure.WatchOptions) (tenure.Watch, error) {
 	return &watched{w, r.process}, err
 }
 
-// A watched is a watch that stands still while its process does.
+// A watched is a watch that blocks while its process is paused.
 type watched struct {
 	tenure.Watch
 	process *Process

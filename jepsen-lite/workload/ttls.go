@@ -12,16 +12,15 @@ import (
 	"example.com/tenure/jepsen-lite/plan"
 )
 
-// A changer contends for one key as an owner of its own, straight over the
-// store, and asks for another TTL every time. Shorter ones must change nothing,
-// longer ones hold from then on: holders, which ask for one and the same, never
-// show that.
+// A changer competes for one key as a separate owner, without a holder, and requests a different
+// TTL each time. A shorter TTL must change nothing, and a longer one must apply from then on.
+// Holders cannot test that, because their TTL is constant.
 type changer struct {
 	*Process
 	key, owner string
 	rng        *rand.Rand
 	asks       int
-	lasts      time.Duration // the TTL that holds, by the rule that it never shrinks
+	lasts      time.Duration // the effective TTL, which never shrinks
 }
 
 // changeTTLs makes the process contend for the keys whose TTLs change.
@@ -33,8 +32,8 @@ func (p *Process) changeTTLs() {
 	p.work.Go(p.nudge)
 }
 
-// nudge renews leases of the process's holder under other TTLs, behind its
-// back: the fences that it has stand all the same.
+// nudge renews the holder's leases with other TTLs, without the holder's knowledge. Its fences
+// must remain safe.
 func (p *Process) nudge() {
 	rng := p.rng("nudge")
 	for p.sleep(between(rng, 10*time.Millisecond, p.ttl())) {
@@ -48,10 +47,9 @@ func (p *Process) nudge() {
 	}
 }
 
-// otherTTL draws a TTL from half of the usual, and that one often, to one and a
-// half times it, but never the usual itself, by which a holder's own renewals are
-// known. In a shorter one the jumps of clocks that the usual bears may be too
-// many.
+// otherTTL returns a random TTL from 0.5 to 1.5 times the usual one, and often the minimum. It
+// never returns the usual TTL, which identifies the holder's own renewals. An even shorter TTL
+// might not tolerate the plan's clock jumps.
 func otherTTL(rng *rand.Rand, usual time.Duration) time.Duration {
 	shortest := max((usual / 2).Truncate(time.Millisecond), tenure.MinTTL)
 	if rng.IntN(3) == 0 {
@@ -80,8 +78,8 @@ func (c *changer) run() {
 	}
 }
 
-// keep renews a tenure, by repeating its acquire or by its epoch, until it is
-// lost or has lasted long enough. Sometimes nobody is told that it has.
+// keep renews a tenure, by its epoch or by repeating its acquire, until it is lost or has lasted
+// long enough. Sometimes it then omits the release.
 func (c *changer) keep(id string, epoch uint64) {
 	for n := c.rng.IntN(15); n > 0; n-- {
 		if !c.sleep(between(c.rng, time.Millisecond, c.lasts/3)) {
@@ -121,15 +119,15 @@ func (c *changer) renew(epoch uint64) tenure.Result {
 	})
 }
 
-// release ends a tenure, or hands back what an acquire may have left. It tries
-// once: if that fails, the TTL ends it.
+// release releases a tenure, including one that an acquire with an unknown outcome may have
+// started. It tries once, and otherwise lets the lease expire.
 func (c *changer) release(of tenure.Ending) {
 	c.ask(func(ctx context.Context) []tenure.Result {
 		return c.store.Release(ctx, tenure.ReleaseRequest{Owner: c.owner, Endings: []tenure.Ending{of}})
 	})
 }
 
-// ask sends a batch of one, and gives up after a while.
+// ask sends a single request with a timeout.
 func (c *changer) ask(send func(ctx context.Context) []tenure.Result) tenure.Result {
 	ctx, cancel := context.WithTimeout(c.ctx, 2*c.ttl())
 	defer cancel()

@@ -8,15 +8,15 @@ import (
 	"example.com/tenure/jepsen-lite/history"
 )
 
-// A Will is that of a replica whose process is dead: the parent that package
-// lastwill gives it releases exactly what it held. The history has each release.
+// A Will releases the leases of a dead replica, as package lastwill does, and records each
+// release.
 type Will struct {
 	owners.Releaser // the cluster
 	Journal         Journal
 	Replica         string
 }
 
-// Execute releases what an owner held, until ctx ends.
+// Execute releases an owner's leases. It gives up when ctx is cancelled.
 func (w Will) Execute(ctx context.Context, owner string) error {
 	_, err := owners.Release(ctx, w, []string{owner})
 	return err
