@@ -21,8 +21,7 @@ import (
 	"example.com/tenure/internal/owners"
 )
 
-// variable tells the child the descriptor of its end of the socket between the
-// two.
+// variable is the environment variable with the child's descriptor of the socket to its parent.
 const variable = "TENURE_LAST_WILL"
 
 // Main starts the service as a child process. It returns in the child and never in the
@@ -52,19 +51,19 @@ func Main(secure ...*auth.TLS) {
 // stderr keeps a pipe that nobody reads from delaying a release or the parent's exit.
 var stderr = lossy.NewWriter(os.Stderr)
 
-// endTime is what the service has to end when its parent was killed.
+// endTime is how long the service may take to exit after its parent was killed.
 const endTime = 10 * time.Second
 
 // serve prepares the service's process.
 func serve(fd int) {
-	_ = os.Unsetenv(variable) // what the service starts has no part in this
+	_ = os.Unsetenv(variable) // the service's subprocesses must not inherit it
 	if os.Getenv("LISTEN_PID") == strconv.Itoa(os.Getppid()) {
 		_ = os.Setenv("LISTEN_PID", strconv.Itoa(os.Getpid())) // sockets that systemd opened
 	}
 	parent := socket(fd)
 	owners.Enable(writer{parent})
 	go func() {
-		_, _ = parent.Read(make([]byte, 1)) // returns when the parent is gone: it writes nothing
+		_, _ = parent.Read(make([]byte, 1)) // the parent never writes, so this waits for its exit
 		_ = unix.Kill(os.Getpid(), unix.SIGTERM)
 		time.Sleep(endTime)
 		_ = unix.Kill(os.Getpid(), unix.SIGKILL)
@@ -73,11 +72,11 @@ func serve(fd int) {
 
 func socket(fd int) *os.File {
 	unix.CloseOnExec(fd)
-	_ = unix.SetNonblock(fd, true) // fails for no socket
+	_ = unix.SetNonblock(fd, true) // cannot fail for a socket
 	return os.NewFile(uintptr(fd), "last will")
 }
 
-// A writer gives up on a parent that reads nothing.
+// A writer times out if the parent stops reading.
 type writer struct{ *os.File }
 
 func (w writer) Write(p []byte) (int, error) {
@@ -85,7 +84,7 @@ func (w writer) Write(p []byte) (int, error) {
 	return w.File.Write(p)
 }
 
-// A parent outlives the service.
+// A parent supervises the service, and releases its leases after it exits.
 type parent struct {
 	child    int
 	grouped  bool // the child is in a process group of its own
@@ -95,8 +94,7 @@ type parent struct {
 
 // start starts the service's process.
 func start() (*parent, error) {
-	// What the service leaves behind becomes this process's, also where that is
-	// not process 1.
+	// Inherit the service's orphaned processes, even if this is not process 1.
 	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
 		return nil, err
 	}
@@ -140,7 +138,7 @@ func onTerminal() bool {
 	return err == nil && group == unix.Getpgrp()
 }
 
-// receive ends when nobody has the other end any more.
+// receive reads the service's messages until all processes have closed the socket's other end.
 func (p *parent) receive(from *os.File) {
 	defer close(p.messages)
 	for lines := bufio.NewScanner(from); lines.Scan(); {
@@ -151,7 +149,7 @@ func (p *parent) receive(from *os.File) {
 	}
 }
 
-// pass passes signals on, but for those that a terminal has sent to both.
+// pass forwards signals to the child, except those that a terminal has sent to both processes.
 func (p *parent) pass() {
 	for sig := range p.signals {
 		fromTerminal := sig == unix.SIGINT || sig == unix.SIGQUIT || sig == unix.SIGHUP || sig == unix.SIGWINCH
@@ -161,11 +159,10 @@ func (p *parent) pass() {
 	}
 }
 
-// willTime bounds how long the parent goes on after the service is gone.
+// willTime limits how long the parent tries to release leases after the service has exited.
 const willTime = 3 * time.Second
 
-// outlive returns the service's exit code when the service is gone and its leases
-// are released.
+// outlive waits for the service to exit, releases its leases, and returns its exit code.
 func (p *parent) outlive(secure []*auth.TLS) (code int) {
 	var holders map[string]bool
 	var clusters map[int][]string
@@ -205,8 +202,8 @@ func (p *parent) outlive(secure []*auth.TLS) (code int) {
 	return code
 }
 
-// learn returns all that the service told, once it is gone: the owners that did not
-// end, and the addresses of each cluster.
+// learn reads the service's messages until it exits. It returns the owners that were not closed,
+// and the addresses of each cluster.
 func (p *parent) learn() (holders map[string]bool, clusters map[int][]string) {
 	holders, clusters = map[string]bool{}, map[int][]string{}
 	for m := range p.messages {
@@ -222,14 +219,14 @@ func (p *parent) learn() (holders map[string]bool, clusters map[int][]string) {
 	return holders, clusters
 }
 
-// What the service started may die with it, a moment later.
+// The service's subprocesses may exit shortly after it does.
 const (
 	orphanTime = 100 * time.Millisecond
 	orphanPoll = 2 * time.Millisecond
 )
 
-// await returns once the service has ended, which the kernel says only when none
-// of its threads runs any more; gone is whether nothing that it started is left.
+// await waits for the service to exit, which the kernel reports only when none of its threads
+// runs. gone reports whether all of its descendants have exited too.
 func (p *parent) await() (code int, gone bool) {
 	for ended := false; !ended; {
 		var status unix.WaitStatus
