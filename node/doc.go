@@ -4,8 +4,8 @@
 // It guarantees that a key has at most one tenure at a time, that an
 // acknowledged grant, release or forget is never lost while a quorum of the
 // voters keeps its disks, and that expiry is judged by each node's own
-// monotonic clock from the moment it applied the grant: nothing replicated
-// holds a time, and no change of leader shortens or extends a lease.
+// monotonic clock from the moment it stored the grant: no replicated time
+// affects expiry, and no change of leader shortens or extends a lease.
 //
 // It assumes that Raft's disks don't lose what they synced, and nothing about
 // any clock but that it goes on counting; what the holder's clock must keep is
