@@ -240,7 +240,7 @@ func (s *State) Ended(base uint64, clusterID string, window time.Duration, optio
 
 func (s *State) checkEnded(base uint64, clusterID string, window time.Duration) error {
 	if s.clusterID == "" {
-		return fmt.Errorf("the state is of no cluster: there is nothing to restore")
+		return fmt.Errorf("the state has no cluster ID: there is nothing to restore")
 	}
 	if err := ValidateClusterID(clusterID); err != nil {
 		return err
