@@ -1,0 +1,1 @@
+// This file keeps the pictures out of the module that users download.
