@@ -214,7 +214,7 @@ func (m *membership) checkCopied(ctx context.Context, last string) error {
 // no leader does.
 func (m *membership) announce() {
 	missing := 0
-	for known := false; m.ctx.Err() == nil; pause(m.ctx, bootstrapPoll) {
+	for known := false; m.ctx.Err() == nil; pause(m.ctx, onGrid(pollGrid)) {
 		if silence := m.node.silence(); silence < 0 || silence >= compareInterval {
 			known = false
 			m.meet(surveyTimeout)

@@ -32,7 +32,7 @@ func (n *Node) learnAges() {
 		if n.cfg.Clock.Now()-since < n.largestTTL() {
 			n.learnFrom(asked)
 		}
-		pause(n.ctx, learnInterval)
+		pause(n.ctx, onGrid(learnInterval))
 	}
 }
 

@@ -61,7 +61,7 @@ func logLimits(entryBytes, records int, most uint64) (threshold, trailing uint64
 func (n *Node) boundLog(r *raft.Raft) {
 	judged := n.guard.WriteStats()
 	for n.ctx.Err() == nil {
-		pause(n.ctx, logSizeEvery)
+		pause(n.ctx, onGrid(logSizeEvery))
 		now := n.guard.WriteStats()
 		if now.Entries-judged.Entries < entriesToJudge {
 			continue

@@ -33,7 +33,7 @@ func (n *Node) compareStates() {
 	var noLeader outage
 	log := n.logWithDelay()
 	for n.ctx.Err() == nil {
-		pause(n.ctx, compareInterval)
+		pause(n.ctx, onGrid(compareInterval))
 		if n.ctx.Err() != nil {
 			return
 		}

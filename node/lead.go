@@ -13,14 +13,12 @@ func (n *Node) follow(ctx context.Context, r *raft.Raft) {
 	case <-n.membership.cleared: // a sole voter is elected without any Raft stream
 	case <-ctx.Done():
 	}
-	look := time.NewTicker(n.cfg.ElectionTimeout) // should a change go unnoticed
-	defer look.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-r.LeaderCh():
-		case <-look.C:
+		case <-time.After(onGrid(pollGrid)): // should a change go unnoticed
 		}
 		for ctx.Err() == nil && r.State() == raft.Leader {
 			if n.guard.Stalled() {
@@ -78,15 +76,13 @@ const firstEntries = 2
 
 // watchLeadership records that this leader works, until Raft reports a change or ctx is cancelled.
 func (n *Node) watchLeadership(ctx context.Context, r *raft.Raft) {
-	beat := time.NewTicker(serviceBeat)
-	defer beat.Stop()
 	for {
 		select {
 		case <-r.LeaderCh():
 			return
 		case <-ctx.Done():
 			return
-		case <-beat.C:
+		case <-time.After(onGrid(serviceBeat)):
 		}
 		if s := n.sequencer.Load(); s != nil && s.Established() && !n.guard.Stalled() {
 			n.service.note()

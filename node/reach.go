@@ -107,7 +107,7 @@ func (n *Node) unreachable() bool {
 func (n *Node) watchReach() {
 	var warned bool
 	for n.ctx.Err() == nil {
-		pause(n.ctx, reachCheck)
+		pause(n.ctx, onGrid(reachCheck))
 		unreachable := n.unreachable()
 		switch {
 		case unreachable && !warned:

@@ -12,7 +12,7 @@ import (
 // of it, and stops it: else it would ask for votes for ever.
 func (m *membership) watchMembership() {
 	for m.ctx.Err() == nil {
-		pause(m.ctx, compareInterval)
+		pause(m.ctx, onGrid(compareInterval))
 		if m.ctx.Err() == nil && m.isRemoved() {
 			_ = m.node.changeIdentity(func(i *identity) error { i.Removed = true; return nil })
 			m.node.fail(ErrRemoved)

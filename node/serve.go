@@ -120,6 +120,7 @@ func (n *Node) openTransport() *port.Transport {
 		TimeoutFor:     n.requestTimeout,
 		Excuses:        n.excuses,
 		ExcuseInterval: n.cfg.ElectionTimeout / 4,
+		QuietFor:       n.cfg.ElectionTimeout / 4,
 		Terms:          n.guard,
 		Find:           n.membership.find,
 		Cleared:        n.membership.cleared,

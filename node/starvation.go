@@ -89,7 +89,7 @@ func (n *Node) delayLimit() time.Duration {
 // watchScheduler measures the scheduler's delay, and logs when that endangers the node.
 func (n *Node) watchScheduler() {
 	scheduler := &n.starvation.scheduler
-	for warned := false; n.ctx.Err() == nil; pause(n.ctx, time.Second) {
+	for warned := false; n.ctx.Err() == nil; pause(n.ctx, onGrid(time.Second)) {
 		scheduler.Measure()
 		switch delay := scheduler.Peak(); {
 		case !warned && delay > n.delayLimit():

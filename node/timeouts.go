@@ -87,7 +87,7 @@ func (n *Node) adaptTimeouts(r *raft.Raft) {
 	})
 	r.RegisterObserver(observer)
 	defer r.DeregisterObserver(observer)
-	second := time.NewTicker(time.Second)
+	second := time.NewTimer(onGrid(time.Second - pollGrid))
 	defer second.Stop()
 	var logged slowness
 	for {
@@ -96,6 +96,7 @@ func (n *Node) adaptTimeouts(r *raft.Raft) {
 		select {
 		case <-changes:
 		case <-second.C:
+			second.Reset(min(onGrid(time.Second), time.Second))
 			logged = n.logSlowness(t, logged)
 			n.showPresence(r)
 		case <-n.ctx.Done():

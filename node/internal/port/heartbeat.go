@@ -24,6 +24,14 @@ type beat struct {
 
 // heartbeat sends a heartbeat, or continues to wait for the one in flight.
 func (t *Transport) heartbeat(id raft.ServerID, target raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	waited := t.quiet.await(id, t.stop)
+	if waited && !t.config.Needs(id, req.Term) {
+		*resp = raft.AppendEntriesResponse{} // a former leader must not delay the election
+		return nil
+	}
+	if waited && t.config.Silenced() {
+		return ErrSilenced
+	}
 	b := t.beatInFlight(id, target, *req)
 	var check <-chan time.Time
 	if t.config.Excuses != nil {

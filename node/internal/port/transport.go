@@ -31,6 +31,8 @@ type TransportConfig struct {
 	// is in flight, and must not block.
 	Excuses        func(silence time.Duration) bool
 	ExcuseInterval time.Duration
+	// QuietFor is how long after it was sent an accepted request replaces heartbeats.
+	QuietFor time.Duration
 	// Terms, if not nil, is a stable store that delays the write of a new term.
 	Terms TermStore
 	// Find says which node and incarnation a server of Raft's configuration is,
@@ -68,8 +70,8 @@ type TransportConfig struct {
 	// know less than what earlier ones did: nothing, after a restart. It must
 	// not block.
 	Heard func(term, commit uint64)
-	// Responded, if not nil, is called when a server responds to a heartbeat. It must
-	// not block.
+	// Responded, if not nil, is called when a server responds to a heartbeat or accepts
+	// entries. It must not block.
 	Responded func(server raft.ServerID)
 	// Unreachable, if not nil, reports whether most voters cannot connect to this node,
 	// which then lets them win elections. It must not block.
@@ -145,6 +147,7 @@ type Transport struct {
 	running sync.WaitGroup
 	current sync.Map // see Current: a time.Time by raft.ServerID
 	yields  yielding
+	quiet   quietPeers
 
 	unanswered sync.Map // the latest *beat by raft.ServerID, unless the server has responded to it
 }
@@ -233,6 +236,7 @@ func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, r
 	if hasUncommittedRemoval(req, id) || t.config.Withhold != nil && t.config.Withhold(id) {
 		return errWithheld
 	}
+	began := time.Now()
 	sent, tries := *req, 0
 	err := t.reach(id, req.Term, func() error {
 		if tries++; tries > 1 {
@@ -245,6 +249,11 @@ func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, r
 	if err != nil || !resp.Success {
 		return err
 	}
+	t.unanswered.Delete(id)
+	if t.config.Responded != nil {
+		t.config.Responded(id)
+	}
+	t.quiet.extend(id, t.config.QuietFor-time.Since(began))
 	if tries == 1 && req.PrevLogEntry+uint64(len(req.Entries)) >= req.LeaderCommitIndex {
 		t.current.Store(id, time.Now())
 	}
