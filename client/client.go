@@ -14,7 +14,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"net"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -107,7 +106,7 @@ func Dial(cfg Config) (*Client, error) {
 	}
 	lifeline := route.SupportsLifeline(cfg.Network)
 	if cfg.Network == nil || cfg.Network == wire.TCP() {
-		cfg.Network = route.RoundRobin(wire.TCP(), net.DefaultResolver.LookupHost)
+		cfg.Network = route.RoundRobin(wire.TCP(), wire.LookupPeer)
 	}
 	if cfg.TLS != nil {
 		cfg.Network = cfg.TLS.Secure(cfg.Network)
