@@ -54,7 +54,7 @@ func wholly(t *testing.T, p *plan.Plan) *history.History {
 			return h
 		}
 	}
-	t.Skipf("none of %d runs had all %d faults of the plan", runs, len(p.Faults))
+	longtest.Missed(t, "none of %d runs had all %d faults of the plan", runs, len(p.Faults))
 	return nil
 }
 
@@ -65,29 +65,41 @@ func TestEachKindOfFault(t *testing.T) {
 	longtest.Require(t)
 	for i, kind := range plan.KindsOf(plan.Virtual) {
 		t.Run(kind, func(t *testing.T) {
-			var p *plan.Plan
-			for seed := uint64(i + 1); p == nil || len(p.Faults) == 0; seed += 100 {
-				p = plan.Draw(seed, plan.Options{Safety: 15 * time.Second, Kinds: []string{kind}})
-			}
-			h := carryOut(t, p)
-			j := check.Judge(h)
-			if j.Verdict == check.Violated {
-				for _, v := range j.Violations() {
-					t.Error(check.Explain(h, v))
+			const runs = 5
+			seed := uint64(i + 1)
+			for range runs {
+				var p *plan.Plan
+				for ; p == nil || len(p.Faults) == 0; seed += 100 {
+					p = plan.Draw(seed, plan.Options{Safety: 15 * time.Second, Kinds: []string{kind}})
+				}
+				if checkFaults(t, p) {
+					return
 				}
 			}
-			waits := p.Faults[0].Waits() || p.Conflict(&p.Faults[0], &p.Faults[0]) // those may wait in vain or be skipped
-			if len(h.Faults) > len(p.Faults) || len(h.Faults) < len(p.Faults) && !waits {
-				t.Errorf("%d of %d faults were taken", len(h.Faults), len(p.Faults))
-			}
-			if j.Verdict == check.Unknown || len(h.Faults) == 0 {
-				t.Skipf("the run shows nothing: %d faults, %q", len(h.Faults), j.Reasons)
-			}
-			if open := slices.IndexFunc(h.Faults, func(s history.Span) bool { return s.To == history.Never }); open >= 0 {
-				t.Errorf("a fault was not healed: %+v", h.Faults[open])
-			}
+			longtest.Missed(t, "none of %d runs was conclusive", runs)
 		})
 	}
+}
+
+// checkFaults runs a plan, and checks that its faults were injected and healed without a violation.
+func checkFaults(t *testing.T, p *plan.Plan) (conclusive bool) {
+	h := carryOut(t, p)
+	j := check.Judge(h)
+	for _, v := range j.Violations() {
+		t.Error(check.Explain(h, v))
+	}
+	waits := p.Faults[0].Waits() || p.Conflict(&p.Faults[0], &p.Faults[0]) // those may wait in vain or be skipped
+	if len(h.Faults) > len(p.Faults) || len(h.Faults) < len(p.Faults) && !waits {
+		t.Errorf("%d of %d faults were taken", len(h.Faults), len(p.Faults))
+	}
+	if j.Verdict == check.Unknown || len(h.Faults) == 0 {
+		t.Logf("seed %d shows nothing: %d faults, %q", p.Seed, len(h.Faults), j.Reasons)
+		return false
+	}
+	if open := slices.IndexFunc(h.Faults, func(s history.Span) bool { return s.To == history.Never }); open >= 0 {
+		t.Errorf("a fault was not healed: %+v", h.Faults[open])
+	}
+	return true
 }
 
 // Replicas that embed a node share its fate, whichever of the two a fault
