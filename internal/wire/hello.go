@@ -159,7 +159,7 @@ func greet(conn net.Conn, self Hello) (Hello, error) {
 	peer, refused, err := readHello(conn)
 	switch {
 	case errors.Is(err, io.EOF):
-		return Hello{}, fmt.Errorf("connection closed during the hello (if the peer runs release 68f3dd0, upgrade it): %w", err)
+		return Hello{}, fmt.Errorf("connection closed during the hello (if the peer runs release 68f3dd0, which is 0.1.0a, upgrade it): %w", err)
 	case err != nil:
 		return Hello{}, fmt.Errorf("response to the hello: %w", err)
 	case refused != nil:
@@ -233,7 +233,7 @@ func (e *Refused) Error() string {
 	if e.ByPeer {
 		return fmt.Sprintf("refused by %s (%s): %s", printable(who), e.Code, printable(e.Message))
 	}
-	return fmt.Sprintf("%s refused (%s): %s", printable(who), e.Code, printable(e.Message))
+	return fmt.Sprintf("refused %s (%s): %s", printable(who), e.Code, printable(e.Message))
 }
 
 // printable returns text from the other end as it can go into a log line.

@@ -10,7 +10,7 @@ import (
 
 // ErrLegacyHello reports a hello from release 68f3dd0, which has the same magic, version
 // number and frames, but encodes messages as tagged fields.
-var ErrLegacyHello = fmt.Errorf("%w: the protocol of release 68f3dd0 is not supported", ErrProtocol)
+var ErrLegacyHello = fmt.Errorf("%w: the protocol of release 68f3dd0 is not supported (it is also called 0.1.0a)", ErrProtocol)
 
 var (
 	errLegacyNode   = fmt.Errorf("%w: stop all nodes, upgrade them and restart them with their data directories", ErrLegacyHello)

@@ -335,7 +335,7 @@ func (p *Port) judge(self, peer wire.Hello, streams *streams, c *conn) *wire.Ref
 		}
 		return nil
 	case peer.NodeID == "" && self.ClusterID != "" && !p.config.Ready():
-		return &wire.Refused{Code: wire.CodeNotMember, Peer: peer, Message: "this node does not take part in its cluster yet"}
+		return &wire.Refused{Code: wire.CodeNotMember, Peer: peer, Message: "this node has not joined its cluster yet"}
 	case peer.NodeID == "" && !p.conns.enter(c, ofClient, p.config.MaxClients) && !p.conns.enter(c, ofNewcomer, max(p.config.MaxClients/4, 1)):
 		return &wire.Refused{Code: wire.CodeBusy, Peer: peer, Message: p.conns.full}
 	case peer.NodeID != "" && !p.conns.enter(c, ofNode, p.config.MaxNodes):

@@ -142,7 +142,7 @@ func (d disk) sync() error {
 		}
 		file, err := os.OpenFile(path, os.O_RDWR, 0)
 		if err != nil {
-			return fmt.Errorf("%s: can't be opened to sync it: %w", path, err)
+			return fmt.Errorf("%s: open for sync: %w", path, err)
 		}
 		err = file.Sync()
 		dropCached(file)

@@ -60,7 +60,7 @@ func (d disk) checkNoFormat1() error {
 	case err != nil:
 		return err
 	case Initialized(d.dir):
-		return fmt.Errorf("%s has data in two formats, because release 68f3dd0 was started on it and created a second cluster: "+
+		return fmt.Errorf("%s has data in two formats, because release 0.1.0a (68f3dd0) was started on it and created a second cluster: "+
 			"stop that cluster's holders, then move %s and any subdirectories of %s elsewhere to resume the original cluster", d.dir, formerName, snapshotsName)
 	}
 	return fmt.Errorf("%s has format 1 and needs migration", d.dir)
