@@ -22,17 +22,16 @@ import (
 )
 
 const (
-	// agreeing is how long nodes get to apply the same when nobody asks
-	// anything any more.
+	// agreeing is how long nodes get to apply the same entries after the last request.
 	agreeing = time.Second
 )
 
-// A Run is what a run is made of.
+// A Run holds the plan to execute and the destinations of its history and logs.
 type Run struct {
 	Plan    *plan.Plan
 	History *history.Writer
-	Terms   *history.Terms // of the history's first line
-	// Log returns where a node or a replica logs; nil is nowhere.
+	Terms   *history.Terms // written as the history's first line
+	// Log returns the log output of a node or a replica. If it is nil, logs are discarded.
 	Log func(name string) io.Writer
 
 	// Deprecated: Folder is ignored. The arena writes no files.
@@ -41,15 +40,14 @@ type Run struct {
 	Progress func(Progress)
 }
 
-// Do runs a plan in a bubble of its own. The error says why the run could not
-// be carried out; what it found is in the history.
+// Do runs a plan in its own synctest bubble. It returns an error if the plan could not be
+// executed. Violations are recorded in the history.
 func Do(t *testing.T, r Run) (err error) {
 	if r.Progress != nil {
 		r.History.Tell = r.Progress
 	}
 	defer func() {
-		// The bubble panics if anything in it is left behind. The history
-		// says so already, with what it is.
+		// The bubble panics if a goroutine leaks. The history already describes the leak.
 		if p := recover(); p != nil && !strings.Contains(fmt.Sprint(p), "blocked goroutines remain") {
 			panic(p)
 		}
@@ -60,13 +58,13 @@ func Do(t *testing.T, r Run) (err error) {
 	return err
 }
 
-// An arena is a run under way.
+// An arena is the state of a run in progress.
 type arena struct {
 	Run
 	plan  *plan.Plan
 	start time.Time
 	net   *Net
-	ctx   context.Context // of all that works: cancelled at the end
+	ctx   context.Context // cancelled at the end of the run
 	stop  context.CancelFunc
 	addrs []string
 
@@ -75,7 +73,7 @@ type arena struct {
 
 	mu        sync.Mutex
 	err       error // the first one
-	breached  bool  // a node did what none may
+	breached  bool  // a node has violated a rule
 	ids       uint64
 	rng       *rand.Rand
 	valves    map[string]*nemesis.Valve // of the nodes' logs
@@ -83,14 +81,14 @@ type arena struct {
 	clocks    map[string]*Clock         // of the newest process on each host
 	processes map[string]*process
 	down      map[string]int // faults that keep a replica from being started
-	calm      time.Duration  // from when on nothing strikes any more
-	replicas  atomic.Bool    // are at work: one that embeds a node starts with it
+	calm      time.Duration  // when the last fault is over
+	replicas  atomic.Bool    // the replicas have started, so a node starts with its embedding replica
 	restored  atomic.Bool    // a restore has begun
 	slowed    atomic.Bool    // the plan's conditions are in effect
 	spares    []*server      // temporary members, past and present
-	traps     []*trap        // that wait
-	changing  chan struct{}  // held by who changes the cluster's members
-	left      sync.WaitGroup // what is left of crashed nodes
+	traps     []*trap        // not triggered yet
+	changing  chan struct{}  // held during a membership change
+	left      sync.WaitGroup // the cleanup of crashed nodes
 }
 
 func newArena(r Run) *arena {
@@ -137,7 +135,7 @@ func (a *arena) run() error {
 	return a.failed()
 }
 
-// end closes everything and writes down what is known only then.
+// end closes everything, and records the final checksums, the log and any leaks.
 func (a *arena) end(observers *sync.WaitGroup) {
 	a.mu.Lock()
 	processes := a.processes
@@ -163,14 +161,14 @@ func (a *arena) end(observers *sync.WaitGroup) {
 	a.Record(history.Event{Kind: history.End})
 }
 
-// Now returns how long the run goes on. With Record and NextID the arena is its own
-// journal.
+// Now returns the time since the start of the run. With Record and NextID, it implements
+// workload.Journal.
 func (a *arena) Now() time.Duration { return time.Since(a.start) }
 
-// sleep lets time pass, up to the end of the run.
+// sleep waits for d, and returns false if the run ends first.
 func (a *arena) sleep(d time.Duration) bool { return nemesis.Sleep(a.ctx, d) }
 
-// Record writes an event. One without an instant has the present one.
+// Record writes an event. An event without a time gets the current time.
 func (a *arena) Record(e history.Event) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -184,7 +182,7 @@ func (a *arena) Record(e history.Event) {
 
 func (a *arena) note(text string) { a.Record(history.Event{Kind: history.Note, Msg: text}) }
 
-// fail says that the run can't be what it was to be.
+// fail records that the harness could not execute the plan.
 func (a *arena) fail(format string, args ...any) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -193,8 +191,8 @@ func (a *arena) fail(format string, args ...any) {
 	}
 }
 
-// breach says that a node did what none may. What comes of that is no error of
-// the run's.
+// breach records that a node violated a rule. Later harness failures may result from that, and
+// are ignored.
 func (a *arena) breach(node, format string, args ...any) {
 	a.Record(history.Event{Kind: history.Breach, Node: node, Msg: fmt.Sprintf(format, args...)})
 	a.mu.Lock()
@@ -241,7 +239,7 @@ func (a *arena) process(name string) *process {
 	return a.processes[name]
 }
 
-// nodeLogger returns the logger of a node, whose writer can be shut.
+// nodeLogger returns a node's logger, whose output a fault can block.
 func (a *arena) nodeLogger(name string) hclog.Logger {
 	return hclog.New(&hclog.LoggerOptions{Name: name, Level: hclog.Info, Output: a.valve(name)})
 }

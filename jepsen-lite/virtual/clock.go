@@ -9,16 +9,15 @@ import (
 	"example.com/tenure/jepsen-lite/plan"
 )
 
-// A Clock is the clock of one process: it runs at a rate of its own against
-// true time, which is that of the bubble, and starts at an origin of its own.
-// It implements tenure.Clock.
+// A Clock is the clock of one process, with its own origin and its own rate relative to the
+// bubble's time. It implements tenure.Clock.
 type Clock struct {
 	mu      sync.Mutex
 	rate    float64
-	holds   int           // suspensions through which it stands still
-	changes int           // of all this
+	holds   int           // active calls of Hold
+	changes int           // counts changes, for Probe
 	since   time.Time     // when it last changed
-	reading time.Duration // then
+	reading time.Duration // its value at that time
 	timers  map[*timer]struct{}
 }
 
@@ -52,10 +51,10 @@ func (c *Clock) SetRate(rate float64) { c.change(func() { c.rate = rate }) }
 // Jump moves the clock ahead.
 func (c *Clock) Jump(by time.Duration) { c.change(func() { c.reading += by }) }
 
-// Hold makes the clock stand still, once more; Release takes one hold back.
+// Hold stops the clock until Release is called. Calls can be nested.
 func (c *Clock) Hold() { c.change(func() { c.holds++ }) }
 
-// Release takes one hold back.
+// Release undoes one call of Hold.
 func (c *Clock) Release() { c.change(func() { c.holds-- }) }
 
 func (c *Clock) change(change func()) {
@@ -69,9 +68,8 @@ func (c *Clock) change(change func()) {
 	}
 }
 
-// Probe reads the clock twice, some true time apart, and returns at which rate
-// it ran and at which it was to run. It reads on while faults of the clock come
-// and go.
+// Probe reads the clock twice, and returns its measured and its configured rate. It repeats the
+// measurement if a fault changes the clock meanwhile.
 func (c *Clock) Probe(apart time.Duration) (runs, should float64) {
 	for {
 		c.mu.Lock()
@@ -96,8 +94,8 @@ func (c *Clock) pending() int {
 	return len(c.timers)
 }
 
-// After returns how long it takes in true time until the clock reads t, if it
-// keeps its rate, and whether it ever does.
+// After returns the bubble's time until the clock reads t at its current rate, and whether it
+// will reach t.
 func (c *Clock) After(t time.Duration) (time.Duration, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -172,7 +170,7 @@ func (t *timer) Stop() bool {
 	return pending
 }
 
-// readings are so long apart where a clock is probed.
+// readings is the interval between the two readings of a probe.
 const readings = 10 * time.Millisecond
 
 // newClock returns the clock of a new process on a host: each starts at
@@ -189,8 +187,7 @@ func (a *arena) newClock(host string) *Clock {
 	return c
 }
 
-// setClocks changes the rates of clocks, also of those that processes get which
-// start meanwhile.
+// setClocks changes the clock rates of hosts, including those of processes that start later.
 func (a *arena) setClocks(f *plan.Fault, hosts []string) func() {
 	set := func(rate float64) {
 		for _, host := range hosts {

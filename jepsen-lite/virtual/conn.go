@@ -20,7 +20,7 @@ type conn struct {
 	peer    *conn
 	waits   bool    // to be accepted
 	alone   *orphan // nil while there is another end
-	dropped error   // why this end is over, and the other one may not be
+	dropped error   // why this end has failed; the other end may still be open
 }
 
 // A flow is one direction of a connection. The network's lock guards it.
@@ -32,7 +32,7 @@ type flow struct {
 	packets  []packet
 	size     int
 	last     time.Time // when the last packet arrives
-	drained  time.Time // when the link has passed it, but for the delay
+	drained  time.Time // when the link has transmitted it, not counting the delay
 	waking   time.Time // when the reader will be woken
 	broken   error     // at both ends, at once
 	closed   bool      // by its reader
@@ -41,12 +41,12 @@ type flow struct {
 	write    deadline
 }
 
-// A packet is on its way until its instant. A close is one, too: it arrives
-// after what was written before it.
+// A packet is data in transit. A close is also a packet, so that it arrives after earlier
+// writes.
 type packet struct {
 	data  []byte
 	at    time.Time
-	close error // io.EOF, or what a reset is
+	close error // io.EOF, or the error of a reset
 }
 
 func (n *Net) pipe(a, b *Host) (near, far *conn) {
@@ -91,7 +91,7 @@ func (c *conn) end(how error) {
 	delete(c.host.net.conns, c)
 }
 
-// send sends a packet, once the process does not stand still any more.
+// send sends a packet, or queues it while the process is frozen.
 func (c *conn) send(p packet) {
 	c.out.size += len(p.data)
 	if h := c.host; h.frozen > 0 {
@@ -143,8 +143,8 @@ func (c *conn) Read(p []byte) (int, error) {
 	}
 }
 
-// arrived reports whether the first packet is there, and sees to it that the
-// reader wakes when it is.
+// arrived reports whether the first packet has arrived. If not, it schedules the reader's
+// wakeup.
 func (f *flow) arrived() bool {
 	if len(f.packets) == 0 || !f.net.link(f.from, f.to).passes() || f.opened.blocks > 0 {
 		return false
@@ -268,14 +268,13 @@ func (f *flow) limit(d *deadline, t time.Time) {
 	f.changed.Broadcast()
 }
 
-// An orphan is a connection whose other end has gone without a word.
+// An orphan is a half-open connection: its other end has vanished without a notification.
 type orphan struct {
 	sent     int  // bytes that nobody acknowledged
 	disowned bool // the other host is there again, and answers with a reset
 }
 
-// disown lets the other host answer what the connection sent, and what it will
-// send, with a reset.
+// disown makes the other host respond to past and future data with a reset.
 func (c *conn) disown() {
 	c.alone.disowned = true
 	if c.alone.sent > 0 {
@@ -293,8 +292,8 @@ func (c *conn) drop(err error) {
 	delete(c.host.net.conns, c)
 }
 
-// sendAway takes what the connection sends to nobody, and reports whether there
-// is room for it. It breaks if that is not acknowledged in time.
+// sendAway discards an orphan's data, and reports whether it fit into the window. The
+// connection breaks when the acknowledgement is overdue.
 func (c *conn) sendAway(bytes int) bool {
 	if c.alone.sent >= window {
 		return false

@@ -13,13 +13,12 @@ import (
 	"example.com/tenure/node"
 )
 
-// diskName is what a node calls its disk.
+// diskName identifies the disk in a node's messages.
 const diskName = "virtual disk"
 
-// A Disk is a node's disk: it keeps what was synced when the process that uses
-// it crashes, keeps, tears or loses what was being written, and notes down every entry
-// that was ever compacted away, so that the whole log can be read back. Faults
-// make it fail, slow, or hang. It implements node.Storage.
+// A Disk is a simulated node.Storage. A crash preserves synced data, and completes, tears or
+// loses the writes in progress. The disk also keeps compacted entries, so that the whole log
+// can be checked. Faults can make it fail, slow down or hang.
 type Disk struct {
 	kept node.Storage
 
@@ -32,13 +31,12 @@ type Disk struct {
 	entries  map[uint64]raft.Log // that it applied and deleted
 	values   map[string]bool     // names of stable values, which a store does not list
 	first    map[entryID]time.Time
-	installs func(index uint64) // told of each snapshot that came from the leader
-	fails    func()             // told of each write that fails
+	installs func(index uint64) // called for each snapshot from the leader
+	fails    func()             // called for each failed write
 }
 
-// NewDisk returns an empty disk that draws from a seed what becomes of a write
-// that is cut short. installs is called for each snapshot that was installed,
-// and fails for each write of a node that fails, from goroutines of the node.
+// NewDisk returns an empty disk. The seed determines the outcome of interrupted writes. The
+// node's goroutines call installs for each installed snapshot, and fails for each failed write.
 func NewDisk(seed uint64, installs func(index uint64), fails func()) *Disk {
 	return &Disk{
 		kept: node.MemoryStorage(), rng: rand.New(rand.NewPCG(seed, 5)), entries: make(map[uint64]raft.Log), values: make(map[string]bool), first: make(map[entryID]time.Time),
@@ -46,15 +44,14 @@ func NewDisk(seed uint64, installs func(index uint64), fails func()) *Disk {
 	}
 }
 
-// draw draws one of so many outcomes.
+// draw returns a random number below outcomes.
 func (d *Disk) draw(outcomes int) int {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.rng.IntN(outcomes)
 }
 
-// Open implements node.Storage, for a process that never stands still and can open
-// whatever it likes.
+// Open implements node.Storage, for a process that is never paused and has no descriptor limit.
 func (d *Disk) Open() (node.Stores, error) { return d.open(nil, nil) }
 
 func (d *Disk) open(still *standstill, host *Host) (node.Stores, error) {
@@ -88,8 +85,8 @@ func (d *Disk) uses() int {
 	return 1
 }
 
-// Crash ends the opening at once. What is being written is on the disk, or a
-// first part of it is, or nothing, and nothing else ever will be.
+// Crash closes the disk immediately. Each write in progress is stored completely, partly or not
+// at all, and later writes of that process fail.
 func (d *Disk) Crash() {
 	d.mu.Lock()
 	u := d.use
@@ -101,9 +98,8 @@ func (d *Disk) Crash() {
 	}
 }
 
-// Committed calls f, in order, with every entry up to an index that the disk
-// has, and with all that it ever had and that its node had applied before it
-// deleted them.
+// Committed calls f, in order, with each stored entry up to an index, and with each entry that
+// the node applied and then deleted.
 func (d *Disk) Committed(upTo uint64, f func(raft.Log)) error {
 	stores, err := d.kept.Open()
 	if err != nil {
@@ -136,7 +132,7 @@ func (d *Disk) Committed(upTo uint64, f func(raft.Log)) error {
 // An entryID names one entry: no two of one term have the same index.
 type entryID struct{ index, term uint64 }
 
-// noteFirst notes down when entries come to be stored for the first time.
+// noteFirst records when each entry was first stored.
 func (d *Disk) noteFirst(entries []*raft.Log) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -148,7 +144,7 @@ func (d *Disk) noteFirst(entries []*raft.Log) {
 	}
 }
 
-// storedAt returns when an entry first came to be stored, and whether it did.
+// storedAt returns when an entry was first stored, and whether it was stored.
 func (d *Disk) storedAt(entry *raft.Log) (time.Time, bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -164,8 +160,8 @@ type diskLog struct {
 // StoreLog implements raft.LogStore.
 func (l diskLog) StoreLog(entry *raft.Log) error { return l.StoreLogs([]*raft.Log{entry}) }
 
-// StoreLogs implements raft.LogStore. One that is cut short may leave the first
-// of the entries, as a log of segments does.
+// StoreLogs implements raft.LogStore. An interrupted call may store a prefix of the entries, as
+// the real log does.
 func (l diskLog) StoreLogs(entries []*raft.Log) error {
 	l.use.disk.noteFirst(entries)
 	steps := make([]func() error, len(entries))
@@ -188,9 +184,9 @@ func (l diskLog) GetLog(index uint64, entry *raft.Log) error {
 	return err
 }
 
-// DeleteRange implements raft.LogStore. What is deleted and was applied is noted
-// down. A snapshot that came from the leader replaces entries of which nobody
-// knows whether they were.
+// DeleteRange implements raft.LogStore. It keeps a copy of the deleted entries that were
+// applied. Entries that a snapshot from the leader replaces may be uncommitted, and are not
+// kept.
 func (l diskLog) DeleteRange(from, to uint64) error {
 	return l.use.write(func() error {
 		l.note(from, to)
@@ -272,8 +268,8 @@ func (s diskSnapshots) List() ([]*raft.SnapshotMeta, error) {
 	return s.SnapshotStore.List()
 }
 
-// Open implements raft.SnapshotStore. A flipped bit does not show in what List
-// tells: that is the name, which says index and term a second time.
+// Open implements raft.SnapshotStore. A flipped bit does not affect List, because the real
+// store also has the index and the term in the file name.
 func (s diskSnapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	if err := s.use.host.canOpen("snapshot " + id); err != nil {
 		return nil, nil, err
@@ -309,7 +305,7 @@ func (s diskSink) Close() error {
 	return err
 }
 
-// took notes down a snapshot that the node took itself.
+// took records a snapshot that the node took itself.
 func (d *Disk) took(index uint64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -321,13 +317,13 @@ const syncTakes = 200 * time.Microsecond
 
 var errCrashed = errors.New("the process that used the disk has crashed")
 
-// A use is one opening of the disk.
+// A use is one process's access to the disk, from Open to Close.
 type use struct {
 	disk   *Disk
 	stores node.Stores
 	still  *standstill   // of the process, nil for a probe
 	host   *Host         // of the process, which has its descriptors
-	fails  func()        // told of each write that fails, nil for a probe
+	fails  func()        // called for each failed write; nil for a probe
 	ended  chan struct{} // closed when it is over
 
 	mu      sync.Mutex
@@ -335,15 +331,13 @@ type use struct {
 	pending map[*write]struct{}
 }
 
-// A write is one under way: steps, each of which happens as a whole or not at
-// all, in order.
+// A write is a sequence of atomic steps that is in progress.
 type write struct{ steps []func() error }
 
 func nothing() error { return nil }
 
-// write makes a write take its time. What becomes of one that is cut short, by
-// a crash or a failure, is drawn: a first part of its steps happens, which may
-// be none or all.
+// write applies the steps after the disk's delay. If a crash or a failure interrupts it, a
+// random prefix of the steps is applied.
 func (u *use) write(steps ...func() error) error {
 	w := &write{steps}
 	if !u.still.pass() || !u.begin(w) {
@@ -357,7 +351,7 @@ func (u *use) write(steps ...func() error) error {
 		}
 	}
 	err := u.finish(w)
-	u.still.pass() // the disk goes on while the process stands still
+	u.still.pass() // the write completes even while the process is paused
 	if u.fails != nil && errors.Is(err, errDisk) {
 		u.fails()
 	}
@@ -389,14 +383,14 @@ func (u *use) finish(w *write) error {
 	delete(u.pending, w)
 	if faults := u.disk.diskFaults(); faults.failing > 0 {
 		if faults.full == 0 {
-			u.tear(w) // nobody is told how far it came
+			u.tear(w) // the caller does not learn how much was written
 		}
 		return errDisk
 	}
 	return w.apply(len(w.steps))
 }
 
-// apply makes the first steps of a write happen.
+// apply runs the first n steps.
 func (w *write) apply(n int) error {
 	for _, step := range w.steps[:n] {
 		if err := step(); err != nil {
@@ -406,10 +400,10 @@ func (w *write) apply(n int) error {
 	return nil
 }
 
-// tear makes a first part of a write happen.
+// tear runs a random prefix of a write's steps.
 func (u *use) tear(w *write) { _ = w.apply(u.disk.draw(len(w.steps) + 1)) }
 
-// cutShort ends the use in the midst of its writes.
+// cutShort ends the use and tears its writes in progress.
 func (u *use) cutShort() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -443,18 +437,18 @@ func (u *use) close() error {
 
 var errDisk = errors.New("input/output error")
 
-// DiskFaults are what faults do to a disk. The zero value does nothing.
+// diskFaults are the active faults of a disk. The zero value has none.
 type diskFaults struct {
 	failing int           // faults that make each write fail
 	full    int           // those of them that store nothing
 	hung    int           // faults that hang it
 	release chan struct{} // closed when nothing hangs it any more
 	delay   time.Duration // of each write
-	changes int           // of all this
+	changes int           // counts changes, for Probe
 }
 
-// Fail makes every write fail, once more; some of what it wrote may be there
-// nevertheless. The returned function takes it back.
+// Fail makes every write fail until heal is called. A failed write may still store some or all
+// of its data. Calls can be nested.
 func (d *Disk) Fail() (heal func()) {
 	return d.change(func(a *diskFaults) { a.failing++ }, func(a *diskFaults) { a.failing-- })
 }
@@ -464,14 +458,13 @@ func (d *Disk) Fill() (heal func()) {
 	return d.change(func(a *diskFaults) { a.failing++; a.full++ }, func(a *diskFaults) { a.failing--; a.full-- })
 }
 
-// Slow makes every write take longer, on top of what others add. The returned
-// function takes it back.
+// Slow adds a delay to every sync until heal is called. A write to the stable store takes two
+// syncs. The delays of several calls add up.
 func (d *Disk) Slow(delay time.Duration) (heal func()) {
 	return d.change(func(a *diskFaults) { a.delay += delay }, func(a *diskFaults) { a.delay -= delay })
 }
 
-// Hang makes every write wait until the returned function was called for each
-// Hang.
+// Hang blocks every write until heal is called. Calls can be nested.
 func (d *Disk) Hang() (heal func()) {
 	return d.change(func(a *diskFaults) {
 		if a.hung++; a.hung == 1 {
@@ -505,9 +498,8 @@ func (d *Disk) diskFaults() diskFaults {
 // probeWaits is how long a probe waits for a disk, at most.
 const probeWaits = 20 * time.Millisecond
 
-// Probe writes nothing, on the disk's own way of writing, and reports a disk
-// that does not do what its faults say. It takes at most 20 ms, and longer only
-// if faults come and go meanwhile.
+// Probe makes an empty write, and returns an error if the result does not match the active
+// faults. It takes at most 20 ms, unless the faults change meanwhile.
 func (d *Disk) Probe() error {
 	for {
 		is := d.diskFaults()
@@ -536,7 +528,7 @@ func (d *Disk) probe(is diskFaults) error {
 	return nil
 }
 
-// try writes nothing for at most patience, and gives up with errCrashed.
+// try makes an empty write. It returns errCrashed if that takes longer than patience.
 func (d *Disk) try(patience time.Duration) (time.Duration, error) {
 	begun, probe := time.Now(), &use{disk: d, ended: make(chan struct{}), pending: make(map[*write]struct{})}
 	timeout := time.AfterFunc(patience, probe.cutShort)

@@ -11,8 +11,8 @@ import (
 	"example.com/tenure/jepsen-lite/plan"
 )
 
-// failDisks makes the disks of nodes fail. A node stops for good as soon as a
-// write does; once the disk works again it is started anew.
+// failDisks makes the disks of nodes fail. A node stops at its first failed write, and is
+// restarted when the fault is healed.
 func (a *arena) failDisks(_ *plan.Fault, names []string) func() {
 	return a.onDisks(names, (*server).excuse, (*Disk).Fail, (*server).crash)
 }
@@ -22,13 +22,13 @@ func (a *arena) fillDisks(_ *plan.Fault, names []string) func() {
 	return a.onDisks(names, (*server).excuse, (*Disk).Fill, (*server).crash)
 }
 
-// hangDisks makes the disks of nodes hang. Each node waits for its own, and goes on.
+// hangDisks blocks the disks of nodes. Each node must continue when the fault is healed.
 func (a *arena) hangDisks(_ *plan.Fault, names []string) func() {
 	return a.onDisks(names, (*server).hinder, (*Disk).Hang, func(*server) {})
 }
 
-// onDisks takes a fault of disks, before which is called for each server, and
-// returns what heals it, after which is called with each server's turn.
+// onDisks calls before for each server and injects a fault into its disk. The returned function
+// heals the faults and calls after for each server.
 func (a *arena) onDisks(names []string, before func(*server) *Disk, take func(*Disk) func(), after func(*server)) func() {
 	return each(names, func(name string) func() {
 		s := a.nodes[name]
@@ -50,7 +50,7 @@ func (a *arena) slowDisks(f *plan.Fault, names []string) func() {
 	})
 }
 
-// onDisk takes a fault of a disk and returns what heals it, with a probe each time.
+// onDisk injects a disk fault and returns the function that heals it. Both probe the disk.
 func (a *arena) onDisk(name string, disk *Disk, take func(*Disk) func()) func() {
 	heal := take(disk)
 	a.probeDisk(name, disk)
@@ -60,15 +60,15 @@ func (a *arena) onDisk(name string, disk *Disk, take func(*Disk) func()) func() 
 	}
 }
 
-// probeDisk fails the run if a disk does not do what its faults say.
+// probeDisk fails the run if a disk's behavior does not match its faults.
 func (a *arena) probeDisk(name string, disk *Disk) {
 	if err := disk.Probe(); err != nil {
 		a.fail("the disk of %s: %w", name, err)
 	}
 }
 
-// hinder keeps others from starting the node until restart takes it back. It
-// returns the node's disk.
+// hinder keeps other faults from starting the node until restart is called. It returns the
+// node's disk.
 func (s *server) hinder() *Disk {
 	s.turn <- struct{}{}
 	defer func() { <-s.turn }()
@@ -78,21 +78,21 @@ func (s *server) hinder() *Disk {
 	return s.disks[len(s.disks)-1]
 }
 
-// excuse is hinder, and lets the node stop by itself.
+// excuse calls hinder, and also permits the node to stop.
 func (s *server) excuse() *Disk {
 	disk := s.hinder()
 	s.mayStopNow()
 	return disk
 }
 
-// mayStopNow excuses the present incarnation.
+// mayStopNow permits the current incarnation to stop.
 func (s *server) mayStopNow() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.excused[s.runs] = true
 }
 
-// mayStop reports whether an incarnation has an excuse to stop by itself.
+// mayStop reports whether an incarnation is permitted to stop.
 func (s *server) mayStop(run int) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -117,8 +117,7 @@ func (s *server) mustStop() {
 	})
 }
 
-// A flip is a bit that is wrong in what a disk has kept. It shows in what is
-// read, and nothing else does.
+// A flip is one corrupt bit on a disk. It is applied when the data is read.
 type flip struct {
 	of       part
 	entry    uint64 // index of the entry
@@ -128,7 +127,7 @@ type flip struct {
 	bit      int    // in the byte
 }
 
-// A part is one of what a disk keeps.
+// A part is a kind of data on a disk.
 type part string
 
 const (
@@ -138,9 +137,8 @@ const (
 	isMissing  part = "an entry missing from the middle of the log"
 )
 
-// Flip flips a bit of what the disk has kept, while nobody has it open, and
-// returns of what: "" if it has neither entries nor snapshots. The returned
-// function flips it back.
+// Flip corrupts one bit on a disk that is not open. It returns the affected part, or "" if the
+// disk has neither entries nor snapshots. The returned function restores the bit.
 func (d *Disk) Flip() (of part, back func(), err error) {
 	stores, err := d.kept.Open()
 	if err != nil {
@@ -217,8 +215,7 @@ func (f *flip) inEntry(entry *raft.Log) {
 	}
 }
 
-// inMeta flips the bit in what is known of a snapshot, unless it is in its
-// content.
+// inMeta flips the bit in a snapshot's metadata, unless it is in the content.
 func (f *flip) inMeta(meta *raft.SnapshotMeta) {
 	if meta.ID != f.snapshot {
 		return
@@ -257,10 +254,9 @@ func (c *flippedContent) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// flipBits flips a bit at rest on the disks of nodes. A node must refuse to
-// start from it, and name what is damaged; only a snapshot may be passed over,
-// for an older one that the log goes on from. In the end the bit is flipped
-// back, or the node is removed and joins with an empty disk.
+// flipBits corrupts one bit on the disk of each stopped node. The node must refuse to start and
+// name the damage. It may only skip a damaged snapshot if an older one and the log cover it. To
+// heal the fault, the bit is restored, or the node is removed and rejoins with an empty disk.
 func (a *arena) flipBits(_ *plan.Fault, names []string) func() {
 	return each(names, func(name string) func() { return a.flipBit(a.nodes[name]) })
 }
@@ -304,8 +300,8 @@ func (a *arena) probeFlip(s *server, of part) {
 	}
 }
 
-// rejoin lets a node that is kept down join anew with an empty disk, and
-// reports false if it may not leave.
+// rejoin makes a stopped node rejoin with an empty disk. It returns false if the cluster cannot
+// spare the node.
 func (a *arena) rejoin(s *server) bool {
 	if !a.mayChange() {
 		return false

@@ -1,11 +1,9 @@
-// Package virtual is the arena in virtual time: the whole stack (real nodes,
-// real Raft, the real wire, real holders) in a testing/synctest bubble, over a
-// simulated network, simulated disks and a clock for each host. It reaches the
-// product through its three seams, node.Network, node.Storage and
-// tenure.Clock, and through nothing else.
+// Package virtual runs a plan in virtual time. Real nodes, Raft, the wire protocol and holders
+// run in a testing/synctest bubble, with a simulated network, simulated disks and a clock for
+// each host. The simulation enters the product only through node.Network, node.Storage and
+// tenure.Clock.
 //
-// An hour of cluster time takes seconds. What replays is the plan: the
-// interleaving of goroutines is the scheduler's, and Raft draws its timeouts
-// from a source of its own, so that two runs of a plan differ in their
+// A minute of cluster time takes a few seconds. A replay repeats the plan, but not the
+// scheduling of goroutines or Raft's random timeouts, so two runs of a plan exchange different
 // messages.
 package virtual

@@ -14,15 +14,15 @@ import (
 	"example.com/tenure/jepsen-lite/plan"
 )
 
-// A link is what passes from one host to another.
+// A link is the path from one host to another, in one direction.
 type link struct {
 	cuts          int // faults that cut it
-	silence       int // counts the times that it was cut anew
+	silence       int // counts the transitions from connected to cut
 	gone          int // faults for which its far host has vanished
 	blocks        int // faults that block the connections opened over it
 	delay, jitter time.Duration
-	throttles     []int // bytes a second, of each fault that throttles it
-	changes       int   // of all this, and of what its connections were told
+	throttles     []int // bytes per second, for each fault that throttles it
+	changes       int   // counts changes and resets, for Probe
 }
 
 func (n *Net) link(from, to string) *link {
@@ -47,13 +47,13 @@ func (l *link) drains(bytes int) time.Duration {
 	return time.Duration(bytes) * time.Second / time.Duration(slices.Min(l.throttles))
 }
 
-// takes draws how long a packet is under way.
+// takes returns a random transit time for a packet.
 func (n *Net) takes(from, to string) time.Duration {
 	l := n.link(from, to)
 	return latency + l.delay + time.Duration(n.rng.Int64N(int64(jitter+l.jitter)))
 }
 
-// change makes a change to a link, and those that wait for it look again.
+// change modifies a link and wakes the connections that wait for it.
 func (n *Net) change(from, to string, change func(l *link)) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -85,7 +85,7 @@ func (n *Net) Strike(ctx context.Context, f *plan.Fault, from, to string) (nemes
 	case plan.Reset:
 		near, far := n.Pair(from, to)
 		n.Reset(from, to)
-		return nil, errors.Join(isReset(near), isReset(far), n.Probe(from, to)) // new ones are as good as ever
+		return nil, errors.Join(isReset(near), isReset(far), n.Probe(from, to)) // new connections must work
 	default:
 		return nil, errors.New("the simulated network has no such fault")
 	}
@@ -95,8 +95,7 @@ func (n *Net) Strike(ctx context.Context, f *plan.Fault, from, to string) (nemes
 	}, n.Probe(from, to)
 }
 
-// Cut stops everything from one host to another, once more; Heal takes one cut
-// back.
+// Cut stops all traffic from one host to another until Heal is called. Calls can be nested.
 func (n *Net) Cut(from, to string) {
 	n.change(from, to, func(l *link) {
 		if l.cuts++; l.cuts == 1 {
@@ -107,7 +106,7 @@ func (n *Net) Cut(from, to string) {
 	})
 }
 
-// Heal takes one cut of a link back.
+// Heal undoes one call of Cut.
 func (n *Net) Heal(from, to string) { n.change(from, to, func(l *link) { l.cuts-- }) }
 
 // breakSilent breaks the connections over a link that has been cut ever since.
@@ -124,8 +123,7 @@ func (n *Net) breakSilent(from, to string, silence int) {
 	}
 }
 
-// Slow adds a delay to a link, and a random one up to jitter. The returned
-// function takes them back.
+// Slow adds a fixed delay and a random delay of up to jitter to a link, until heal is called.
 func (n *Net) Slow(from, to string, delay, jitter time.Duration) (heal func()) {
 	n.change(from, to, func(l *link) { l.delay, l.jitter = l.delay+delay, l.jitter+jitter })
 	return func() {
@@ -133,8 +131,8 @@ func (n *Net) Slow(from, to string, delay, jitter time.Duration) (heal func()) {
 	}
 }
 
-// Throttle lets each connection pass so many bytes a second over a link. The
-// returned function takes it back.
+// Throttle limits each connection on a link to the given bytes per second, until heal is
+// called.
 func (n *Net) Throttle(from, to string, bytes int) (heal func()) {
 	n.change(from, to, func(l *link) { l.throttles = append(l.throttles, bytes) })
 	return func() {
@@ -158,7 +156,7 @@ func (n *Net) Reset(one, other string) {
 	}
 }
 
-// isReset reports one end of a connection that was not reset, and closes it.
+// isReset closes c, and returns an error unless it had been reset.
 func isReset(c *conn) error {
 	defer c.Close()
 	if _, err := c.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) {
@@ -167,12 +165,11 @@ func isReset(c *conn) error {
 	return nil
 }
 
-// HalfOpen ends the connections between two hosts at the far end without a word
-// to the near one: what that sends goes nowhere, nothing comes back, and what
-// it dials hangs. An end that waits for an acknowledgement breaks in time, and
-// one that sends nothing never learns of it. It returns the near end of one
-// more such connection, for a probe, and what takes the fault back: the far
-// host answers again, and does not know the connections.
+// HalfOpen closes the connections between two hosts at the far end, without notifying the near
+// end. The near host's data is lost, and its dials hang. A connection with unacknowledged data
+// times out, and an idle one stays open. HalfOpen returns the near end of one more such
+// connection, for a probe. After heal, the far host responds again and resets those
+// connections.
 func (n *Net) HalfOpen(near, far string) (sample *conn, heal func()) {
 	n.change(near, far, func(l *link) {
 		l.gone++
@@ -206,8 +203,7 @@ func (n *Net) orphans(near, far string) (sample *conn, open []*conn) {
 	return sample, open
 }
 
-// strikeHalfOpen takes the fault and probes a connection that it strikes, and a
-// new one.
+// strikeHalfOpen injects the fault, and probes an affected connection and a new one.
 func (n *Net) strikeHalfOpen(ctx context.Context, from, to string) (nemesis.Heal, error) {
 	sample, heal := n.HalfOpen(from, to)
 	if err := isReset(sample.peer); err != nil {
@@ -228,7 +224,7 @@ func (n *Net) strikeHalfOpen(ctx context.Context, from, to string) (nemesis.Heal
 	return func(context.Context) error {
 		heal()
 		defer sample.Close() // it is broken
-		// It was sent to, and hears now that nobody knows it.
+		// The connection has unacknowledged data, so the far host now resets it.
 		if _, err := sample.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) && !errors.Is(err, syscall.ETIMEDOUT) {
 			return fmt.Errorf("a half-open connection says %v after the heal", err)
 		}
@@ -239,13 +235,12 @@ func (n *Net) strikeHalfOpen(ctx context.Context, from, to string) (nemesis.Heal
 const (
 	pingBytes = 1 << 10
 	pingWaits = 100 * time.Millisecond // at most, for a ping to arrive
-	leeway    = 5 * time.Millisecond   // of what a ping may take
+	leeway    = 5 * time.Millisecond   // tolerance of a ping's duration
 )
 
-// Probe sends bytes over a link, on a connection of their own, and reports a
-// link that does not do what its faults say: one that is cut and passes them,
-// one that is not and does not, or passes them too soon. It takes at most 100
-// ms, and longer only if faults come and go meanwhile.
+// Probe sends bytes over a link on a new connection. It returns an error if a cut link delivers
+// them, or if any other link loses them or delivers them too soon. It takes at most 100 ms,
+// unless the faults change meanwhile.
 func (n *Net) Probe(from, to string) error {
 	for {
 		n.mu.Lock()
@@ -270,7 +265,7 @@ func (l *link) soonest() time.Duration { return latency + l.delay + l.drains(pin
 
 func (l *link) latest() time.Duration { return l.soonest() + jitter + l.jitter + leeway }
 
-// confirm reports what a ping shows of a link and its faults do not say.
+// confirm returns an error if a ping's result does not match the link's faults.
 func (l *link) confirm(took time.Duration, passed bool) error {
 	switch {
 	case passed && l.cuts > 0:
@@ -289,14 +284,13 @@ func (n *Net) ping(from, to string, patience time.Duration) (took time.Duration,
 	defer near.Close()
 	defer far.Close()
 	begun := time.Now()
-	_, _ = near.Write(make([]byte, pingBytes)) // the other end tells
+	_, _ = near.Write(make([]byte, pingBytes)) // the read detects a failure
 	_ = far.SetReadDeadline(begun.Add(patience))
 	_, err := io.ReadFull(far, make([]byte, pingBytes))
 	return time.Since(begun), err == nil
 }
 
-// Pair returns both ends of a new connection between two hosts, made without
-// any dialling: it is for probes.
+// Pair returns both ends of a new connection between two hosts, without dialing. Probes use it.
 func (n *Net) Pair(from, to string) (near, far *conn) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

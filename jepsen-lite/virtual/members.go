@@ -15,10 +15,10 @@ import (
 	"example.com/tenure/node"
 )
 
-// Bounds of a change of the members.
+// These are the time limits of a membership change.
 const (
-	changeTakes = time.Second      // one try of it
-	changeEnds  = 90 * time.Second // all tries: other faults may keep the cluster from it for long
+	changeTakes = time.Second      // for one attempt
+	changeEnds  = 90 * time.Second // for all attempts, which other faults can delay
 	changePause = 100 * time.Millisecond
 )
 
@@ -47,9 +47,8 @@ func (a *arena) changeMembers(_ *plan.Fault, names []string) func() {
 	}
 }
 
-// mayChange reports whether nobody else changes the members, and keeps others
-// from it. Two changes could wait for each other: who joins does so by another
-// node, which must be up and a member.
+// mayChange tries to take the lock for membership changes. Two concurrent changes could wait
+// for each other, because a node joins through another running member.
 func (a *arena) mayChange() bool {
 	select {
 	case a.changing <- struct{}{}:
@@ -101,8 +100,8 @@ func (a *arena) awaitMember(s *server) {
 	a.untilDone(s.name+" joins", func(ctx context.Context, n *node.Node) error { return a.lists(ctx, n, s.name, true) }, "")
 }
 
-// untilDone asks one running node after the other, but for one, until a call
-// succeeds, and reports whether one did. It fails the run if none does in time.
+// untilDone makes the call on each running node except the one named by but, until it succeeds.
+// If it does not succeed in time, untilDone fails the run and returns false.
 func (a *arena) untilDone(what string, call func(context.Context, *node.Node) error, but string) bool {
 	err := fmt.Errorf("no node is up")
 	for until := a.Now() + changeEnds; a.Now() < until && a.ctx.Err() == nil; a.sleep(changePause) {
@@ -125,8 +124,8 @@ func (a *arena) untilDone(what string, call func(context.Context, *node.Node) er
 	return false
 }
 
-// lists returns an error unless the cluster has the node as a voter, or does
-// not have it at all, as is wanted.
+// lists checks that the node is a voter if wanted is true, and otherwise that it is not a
+// member.
 func (a *arena) lists(ctx context.Context, n *node.Node, name string, wanted bool) error {
 	members, err := n.Members(ctx)
 	if err != nil {
@@ -146,8 +145,8 @@ func (a *arena) lists(ctx context.Context, n *node.Node, name string, wanted boo
 	return nil
 }
 
-// anyMember returns the address of a node that may let another one in: the
-// leader, or else one that is up.
+// anyMember returns the address of a node that can admit another: the leader, or else a running
+// node.
 func (a *arena) anyMember(but string) string {
 	if leader := a.leader(); leader != "" && leader != but {
 		return a.nodes[leader].addr()
@@ -166,8 +165,8 @@ func (a *arena) anyMember(but string) string {
 	return addr(first)
 }
 
-// loseDisks has nodes start again with empty disks, under the flags that they
-// always had, each while a majority of the others is up.
+// loseDisks restarts nodes with empty disks and unchanged flags. It skips a node unless the
+// other running nodes are a majority.
 func (a *arena) loseDisks(_ *plan.Fault, names []string) func() {
 	if !a.mayChange() {
 		a.note("no disk was lost: another change of the members is under way")
@@ -194,8 +193,8 @@ func (a *arena) loseDisks(_ *plan.Fault, names []string) func() {
 	}
 }
 
-// letInAgain waits until a node with an empty disk has taken the place of its
-// former self, which it does without anybody's help.
+// letInAgain waits until a node with an empty disk has automatically replaced its previous
+// incarnation.
 func (a *arena) letInAgain(s *server) {
 	a.untilDone(s.name+" is let in again", func(ctx context.Context, n *node.Node) error {
 		self, _ := s.running()
@@ -209,10 +208,9 @@ func (a *arena) letInAgain(s *server) {
 	}, s.name)
 }
 
-// restore loses the disks of nodes for good, so many that the others can't go on.
-// Whoever runs them restores the newest folder that is left, or a backup that was
-// taken a TTL before if none is, and the others join that cluster empty. It is
-// over when the restored cluster grants.
+// restore destroys the disks of a majority. It then restores the newest remaining data
+// directory or, if none remains, a backup from one TTL earlier. The other nodes join with empty
+// disks. The fault is healed when the restored cluster grants leases.
 func (a *arena) restore(_ *plan.Fault, lost []string) func() {
 	if !a.mayChange() {
 		a.note("no quorum was lost: another change of the members is under way")
@@ -278,12 +276,12 @@ func (a *arena) restore(_ *plan.Fault, lost []string) func() {
 	}
 }
 
-// epochsBegin is when the arena's time begins for whoever restores: later than
-// virtual time does, and so late that epochs rise with it.
+// epochsBegin is the start of the run on the clock that a restore uses. The bubble's own date
+// is too early for epochs to rise with it.
 var epochsBegin = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// move has nodes start again at another address, and in the end at their own. It
-// may be all of them: whoever is back is found by the list of peers.
+// move restarts nodes at another address, and at their own when it is healed. All nodes may
+// move, because the peer list finds those that have returned.
 func (a *arena) move(_ *plan.Fault, names []string) func() {
 	to := func(moved bool) {
 		for _, name := range names {

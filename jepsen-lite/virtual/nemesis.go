@@ -20,8 +20,8 @@ func (a *arena) Resolve(name string) string {
 	return "" // only fleets have owners by that name
 }
 
-// A take takes a fault and returns what heals it, nil if it is over already.
-// Both probe what they did, and fail the run if a probe does not confirm it.
+// A take injects a fault and returns the function that heals it, or nil if the fault is already
+// over. Both fail the run unless a probe confirms their effect.
 type take func(a *arena, f *plan.Fault, targets []string) (heal func())
 
 // Take implements nemesis.Arena.
@@ -49,7 +49,7 @@ func healing(heal func()) nemesis.Heal {
 	}
 }
 
-// takes has how each kind of fault is taken.
+// takes maps each kind of fault to its implementation.
 var takes = map[string]take{
 	plan.Kill:          (*arena).kill,
 	plan.KillHolder:    (*arena).killReplicas,
@@ -121,7 +121,7 @@ func (a *arena) kill(_ *plan.Fault, names []string) func() {
 	})
 }
 
-// each takes a fault of each of its targets, and returns what heals them all.
+// each injects a fault into each target, and returns a function that heals them all.
 func each(names []string, take func(name string) (heal func())) func() {
 	heals := make([]func(), len(names))
 	for i, name := range names {
@@ -134,8 +134,7 @@ func each(names []string, take func(name string) (heal func())) func() {
 	}
 }
 
-// bringDown crashes a node and keeps it down, once more; restart takes one
-// such back.
+// bringDown crashes a node and keeps it down until restart is called. Calls can be nested.
 func (a *arena) bringDown(s *server) {
 	s.mu.Lock()
 	s.strike()
@@ -148,8 +147,8 @@ func (a *arena) bringDown(s *server) {
 	}
 }
 
-// restart starts a node again when the last fault that keeps it down is over.
-// Another may strike at every step: then the node need not answer.
+// restart starts a node when the last fault that keeps it down is healed. The node must then
+// respond, unless another fault has affected it meanwhile.
 func (a *arena) restart(s *server) {
 	s.mu.Lock()
 	s.down--
@@ -166,8 +165,7 @@ func (a *arena) restart(s *server) {
 	}
 }
 
-// answers reports whether the process of a node answers a request from a host
-// that no fault strikes.
+// answers reports whether a node responds to a request from a host without faults.
 func (a *arena) answers(name string) bool { return a.answersWithin(name, time.Second) }
 
 func (a *arena) answersWithin(name string, patience time.Duration) bool {
@@ -187,13 +185,12 @@ func (a *arena) answersWithin(name string, patience time.Duration) bool {
 	return n > 0
 }
 
-// pause makes nodes stand still.
+// pause pauses nodes.
 func (a *arena) pause(_ *plan.Fault, names []string) func() {
 	return each(names, func(name string) func() { return a.standStill(a.nodes[name]) })
 }
 
-// standStill makes the process of a server stand still, and returns what lets it go
-// on.
+// standStill pauses a server's process, and returns a function that resumes it.
 func (a *arena) standStill(s *server) (goOn func()) {
 	s.hinder()
 	s.mu.Lock()
@@ -217,9 +214,8 @@ func (a *arena) standStill(s *server) (goOn func()) {
 	}
 }
 
-// suspend makes hosts stand still, with all that runs on them: nothing gets to
-// them or from them, not even from their systems, and their clocks count the
-// time that they missed when they go on, or they don't.
+// suspend pauses whole hosts, including their network stacks. The fault says whether their
+// clocks count the suspended time.
 func (a *arena) suspend(f *plan.Fault, hosts []string) func() {
 	return each(hosts, func(host string) func() { return a.suspendHost(host, f.Counted) })
 }
@@ -244,8 +240,7 @@ func (a *arena) suspendHost(host string, counted bool) (goOn func()) {
 	}
 }
 
-// standStillOn makes the process on a host stand still, keeps another one from
-// being started there, and returns what takes both back.
+// standStillOn pauses a host's process and keeps a new one from starting, until goOn is called.
 func (a *arena) standStillOn(host string) (goOn func()) {
 	if s := a.nodes[host]; s != nil {
 		return a.standStill(s)
@@ -258,12 +253,12 @@ func (a *arena) standStillOn(host string) (goOn func()) {
 	}
 }
 
-// isolate cuts all links of a host, and returns what heals them.
+// isolate cuts all links of a host, and returns a function that heals them.
 func (a *arena) isolate(host string) func() {
 	return a.cut(host, append(a.plan.Hosts(), "reader", "probe"))
 }
 
-// cut cuts the links between a host and others, and returns what heals them.
+// cut cuts the links between a host and others, and returns a function that heals them.
 func (a *arena) cut(host string, others []string) func() {
 	var links []string
 	for _, other := range others {
@@ -285,13 +280,12 @@ func (a *arena) cut(host string, others []string) func() {
 	})
 }
 
-// A trap waits for a replica, in whichever incarnation, to come to a point of
-// its work, and strikes it there.
+// A trap kills or pauses any incarnation of a replica when it reaches a point in its work.
 type trap struct {
 	replica string
 	point   workload.Point
-	kills   bool          // the process is dead from then on; else it stands still
-	sprung  chan *process // gets the one that was struck
+	kills   bool          // kill the process instead of pausing it
+	sprung  chan *process // receives the trapped process
 }
 
 // Await implements nemesis.Arena.
@@ -317,8 +311,7 @@ func (a *arena) Await(ctx context.Context, f *plan.Fault, name string) nemesis.T
 	}
 }
 
-// catch returns the process that walked into a trap, nil if none did before ctx
-// ended.
+// catch returns the process that triggers a trap, or nil if ctx is cancelled first.
 func (a *arena) catch(ctx context.Context, t *trap) *process {
 	a.mu.Lock()
 	a.traps = append(a.traps, t)
@@ -345,8 +338,7 @@ func (a *arena) disarm(t *trap) bool {
 	return i >= 0
 }
 
-// spring lets a process that has come to a point walk into the trap that waits
-// for it there, if there is one.
+// spring triggers the trap for a process at a point, if there is one.
 func (a *arena) spring(p *process, at workload.Point) {
 	t := a.trapFor(p.name, at)
 	switch {
@@ -371,7 +363,7 @@ func (a *arena) trapFor(replica string, at workload.Point) *trap {
 	return nil
 }
 
-// blockLogs lets nobody take what nodes log.
+// blockLogs blocks the log output of nodes.
 func (a *arena) blockLogs(_ *plan.Fault, names []string) func() {
 	return each(names, func(name string) func() {
 		a.valve(name).Shut()

@@ -12,10 +12,10 @@ import (
 )
 
 const (
-	latency     = 500 * time.Microsecond // of every link, at least
-	jitter      = 500 * time.Microsecond // on top of it, at most
-	brokenAfter = 10 * time.Second       // of silence a connection breaks, as TCP's does here
-	retry       = 500 * time.Millisecond // of a dial whose packets are lost
+	latency     = 500 * time.Microsecond // the minimum delay of every link
+	jitter      = 500 * time.Microsecond // the maximum random addition to it
+	brokenAfter = 10 * time.Second       // a silent connection breaks after this time, as with node.TCP
+	retry       = 500 * time.Millisecond // the pause before a dial repeats lost packets
 )
 
 // A Net is a simulated network of hosts. Bytes on one connection arrive in
@@ -29,7 +29,7 @@ type Net struct {
 	conns     map[*conn]struct{}
 }
 
-// NewNet returns a network whose delays are drawn from a seed.
+// NewNet returns a network whose random delays depend on the seed.
 func NewNet(seed uint64) *Net {
 	return &Net{
 		rng:       rand.New(rand.NewPCG(seed, 1)),
@@ -46,18 +46,17 @@ func (n *Net) open() (conns, listeners int) {
 	return len(n.conns), len(n.listeners)
 }
 
-// A Host is the network as one process on a host has it. It implements
-// node.Network.
+// A Host is one process's access to the network. It implements node.Network.
 type Host struct {
 	net     *Net
 	name    string
 	gone    bool       // the process ended
-	frozen  int        // faults that make the process stand still
-	thawed  *sync.Cond // when none does any more
-	held    []parcel   // that it sends then
-	limits  int        // faults that keep it from more descriptors
-	limited int        // such faults so far
-	most    int        // that it can have while there are such faults
+	frozen  int        // active calls of Freeze
+	thawed  *sync.Cond // signaled when frozen reaches 0
+	held    []parcel   // sent when it thaws
+	limits  int        // active calls of Limit
+	limited int        // all calls of Limit so far
+	most    int        // the descriptor limit while one is active
 }
 
 // A parcel is a packet that was not sent yet.
@@ -71,8 +70,8 @@ func (n *Net) Host(name string) *Host {
 	return &Host{net: n, name: name, thawed: sync.NewCond(&n.mu)}
 }
 
-// Die ends the process: its connections are reset, its listeners are gone, and
-// nothing it does reaches the network any more.
+// Die simulates the exit of the process. It resets its connections, closes its listeners, and
+// disconnects it permanently.
 func (h *Host) Die() {
 	n := h.net
 	n.mu.Lock()
@@ -92,16 +91,15 @@ func (h *Host) Die() {
 	}
 }
 
-// Freeze makes the process stand still as the network sees it, once more: it
-// reads, accepts and sends nothing. Its system goes on: connections are taken,
-// and bytes for it wait. Thaw takes one back.
+// Freeze keeps the process from reading, accepting and sending until Thaw is called. Its kernel
+// still completes connections and buffers incoming bytes. Calls can be nested.
 func (h *Host) Freeze() {
 	h.net.mu.Lock()
 	defer h.net.mu.Unlock()
 	h.frozen++
 }
 
-// Thaw takes one Freeze back.
+// Thaw undoes one call of Freeze.
 func (h *Host) Thaw() {
 	h.net.mu.Lock()
 	defer h.net.mu.Unlock()
@@ -117,8 +115,7 @@ func (h *Host) Thaw() {
 	}
 }
 
-// stand waits while the process stands still. The caller holds the network's
-// lock.
+// stand blocks while the process is frozen. The caller holds the network's lock.
 func (h *Host) stand() {
 	for h.frozen > 0 && !h.gone {
 		h.thawed.Wait()

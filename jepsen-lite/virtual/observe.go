@@ -22,8 +22,7 @@ import (
 	"example.com/tenure/node"
 )
 
-// observe starts what looks on: who leads, what watches tell, what readers
-// get.
+// observe starts the goroutines that record leaders, watch events and reads.
 func (a *arena) observe(wg *sync.WaitGroup) {
 	wg.Go(a.watchLeaders)
 	wg.Go(a.lookUp)
@@ -36,8 +35,7 @@ func (a *arena) observe(wg *sync.WaitGroup) {
 	}
 }
 
-// watchLeaders writes down each leader, checksums, and nodes that fail by
-// themselves.
+// watchLeaders records each leader, the checksums, and nodes that stop unexpectedly.
 func (a *arena) watchLeaders() {
 	told := make(map[uint64]bool)
 	failed := make(map[*node.Node]bool)
@@ -54,7 +52,7 @@ func (a *arena) watchLeaders() {
 			}
 			err := n.Err()
 			if now, _ := s.running(); now != n {
-				continue // it was killed meanwhile, which its disk tells it as a failure
+				continue // it was killed meanwhile, which it sees as a disk failure
 			}
 			if err != nil && !errors.Is(err, node.ErrClosed) && !failed[n] && !s.mayStop(run) {
 				failed[n] = true
@@ -67,7 +65,7 @@ func (a *arena) watchLeaders() {
 	}
 }
 
-// sums writes down the checksum of each node's state.
+// sums records the checksum of each node's state.
 func (a *arena) sums() {
 	for _, s := range a.servers() {
 		if n, _ := s.running(); n != nil {
@@ -124,15 +122,14 @@ func (a *arena) commits() map[string]uint64 {
 	return known
 }
 
-// A told entry is one that a node has for committed.
+// A told is an entry that a node considers committed.
 type told struct {
 	raft.Log
 	node string
 }
 
-// writeLog writes down the committed log, as the disks have it: of each only
-// what its node knew to be committed. Two nodes that have another entry at one
-// committed index are written down both, which no checker lets pass.
+// writeLog records the entries that each node knew to be committed. If two nodes have different
+// entries at one index, it records both, which the checkers reject.
 func (a *arena) writeLog(commits map[string]uint64) {
 	log, differ := make(map[uint64]told), make(map[uint64]told)
 	commit := uint64(0)
@@ -173,13 +170,12 @@ func sameEntry(a, b *raft.Log) bool {
 	return a.Term == b.Term && a.Type == b.Type && bytes.Equal(a.Data, b.Data)
 }
 
-// describe stands in the place of a checksum where two committed entries
-// differ.
+// describe returns the text that replaces the checksum when two committed entries differ.
 func describe(entry *raft.Log) string {
 	return fmt.Sprintf("entry of term %d, type %v, %x", entry.Term, entry.Type, entry.Data)
 }
 
-// storedAt returns when the first disk came to store an entry.
+// storedAt returns when an entry was first stored on any disk.
 func (a *arena) storedAt(entry *raft.Log) (first time.Duration) {
 	for _, s := range a.servers() {
 		for _, disk := range s.disks {
@@ -204,8 +200,8 @@ func (a *arena) writeEntry(entry told) {
 	}
 }
 
-// waiters returns how many places there are in the lines of leaders. When no
-// replica runs any more there must be none.
+// waiters counts the acquires that wait at leaders. None may remain after the replicas have
+// stopped.
 func (a *arena) waiters() int {
 	places := 0
 	for _, s := range a.nodes {
@@ -216,7 +212,7 @@ func (a *arena) waiters() int {
 	return places
 }
 
-// leaks counts what is left of the run when everything has been closed.
+// leaks counts the resources that remain after everything has been closed.
 func (a *arena) leaks(waiters int) {
 	time.Sleep(time.Minute)
 	synctest.Wait()
@@ -240,7 +236,7 @@ func (a *arena) leaks(waiters int) {
 	}
 }
 
-// goroutines counts those of the run's bubble.
+// goroutines counts the goroutines in the run's bubble.
 func (a *arena) goroutines() {
 	buf := make([]byte, 1<<22)
 	stacks := strings.Split(string(buf[:runtime.Stack(buf, true)]), "\n\n")

@@ -15,9 +15,8 @@ import (
 	"example.com/tenure/jepsen-lite/workload"
 )
 
-// A process is one incarnation of a replica: its work, over a client of the
-// cluster, on a host and a clock of its own, or over the node that it embeds. It
-// can be paused, as SIGSTOP does, and die.
+// A process is one incarnation of a replica. It uses either a client, with its own host and
+// clock, or an embedded node. It can be killed, and paused as by SIGSTOP.
 type process struct {
 	arena  *arena
 	name   string
@@ -100,7 +99,7 @@ func (p *process) pass(at workload.Point) bool {
 	}
 }
 
-// pause stops the process, once more; resume takes one pause back.
+// pause stops the process until resume is called. Calls can be nested.
 func (p *process) pause() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -114,15 +113,14 @@ func (p *process) resume() {
 	p.changed.Broadcast()
 }
 
-// die ends the process without a word to anybody, and waits until nothing of
-// it is left.
+// die kills the process without a shutdown, and waits for its goroutines.
 func (p *process) die() {
 	p.kill()
 	p.host.Die()
 	p.close()
 }
 
-// kill makes the process do nothing any more.
+// kill keeps the process from having any further effect.
 func (p *process) kill() {
 	p.port.Die()
 	p.mu.Lock()
@@ -131,14 +129,13 @@ func (p *process) kill() {
 	p.changed.Broadcast()
 }
 
-// close ends the process. One that lives releases all that it holds.
+// close stops the process. Unless it was killed, it releases its leases.
 func (p *process) close() {
 	p.work.Close()
 	p.disconnect()
 }
 
-// A pausable is the clock of a process: it goes on while the process is
-// paused, but the process does not notice.
+// A pausable is a process's clock. It advances during a pause, but its timers wait.
 type pausable struct {
 	*Clock
 	process *process
@@ -152,7 +149,7 @@ func (c pausable) AfterFunc(d time.Duration, f func()) tenure.Timer {
 	})
 }
 
-// killHolders lets replicas die. The next incarnation of each is another owner.
+// killHolders kills replicas. The next incarnation of each is a different owner.
 func (a *arena) killHolders(f *plan.Fault, names []string) func() {
 	for _, name := range names {
 		a.keepDown(name)
@@ -181,8 +178,8 @@ func (a *arena) killHolders(f *plan.Fault, names []string) func() {
 	}
 }
 
-// executeWill does what the parent of a replica does when that is dead. Under other
-// faults it may be in vain.
+// executeWill releases a dead replica's leases, as its parent process would. Other faults can
+// make that fail.
 func (a *arena) executeWill(p *process) {
 	cluster, err := client.Dial(client.Config{Addrs: a.addrs, Network: a.net.Host("parent")})
 	if err != nil {
@@ -197,8 +194,8 @@ func (a *arena) executeWill(p *process) {
 	}
 }
 
-// keepDown keeps a replica that has died from being started, once more; letUp
-// takes one such back, and starts it when it was the last.
+// keepDown keeps a dead replica from starting until letUp is called. Calls can be nested, and
+// the last letUp starts the replica.
 func (a *arena) keepDown(name string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -219,7 +216,7 @@ func (a *arena) letUp(name string) {
 	}
 }
 
-// pauseHolders lets replicas stand still.
+// pauseHolders pauses replicas.
 func (a *arena) pauseHolders(_ *plan.Fault, names []string) func() {
 	var paused []*process
 	for _, name := range names {
@@ -253,7 +250,7 @@ func (p *process) passes() bool {
 	}
 }
 
-// free reports whether the process lives and nothing makes it stand still.
+// free reports whether the process is alive and not paused.
 func (p *process) free() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -18,7 +18,7 @@ import (
 type server struct {
 	arena *arena
 	name  string
-	turn  chan struct{} // held by whoever starts or crashes it
+	turn  chan struct{} // held while it is started or crashed
 
 	mu      sync.Mutex
 	down    int // faults that keep it down
@@ -101,8 +101,7 @@ func (a *arena) bootstrap() error {
 // errNotBootstrapped ends a run before it has begun. The history says why.
 var errNotBootstrapped = errors.New("the cluster was not bootstrapped")
 
-// insertDisk gives the server an empty disk. The one before is kept for what
-// it has.
+// insertDisk gives the server an empty disk. The previous one is kept for the check of the log.
 func (s *server) insertDisk() {
 	a := s.arena
 	s.mu.Lock()
@@ -146,7 +145,7 @@ func (s *server) start() error {
 	return nil
 }
 
-// config is what all processes of a node's name are started with.
+// config returns the settings that all processes with a node's name share.
 func (a *arena) config(name, listen string) node.Config {
 	cfg := node.Config{
 		ID: name, Listen: listen, ElectionTimeout: time.Duration(a.plan.Election), LargestTTL: 2 * time.Duration(a.plan.TTL),
@@ -172,7 +171,7 @@ func (s *server) crash() {
 	s.disk().Crash()
 	still.end()
 	s.arena.left.Go(func() {
-		_ = n.Close() // its disk is gone: that is an error
+		_ = n.Close() // fails, because its disk is gone
 		closeEmbedded()
 	})
 }
@@ -184,9 +183,9 @@ func (s *server) joining() bool {
 	return s.joins
 }
 
-// revive starts the node unless it is up or has to stay down, and returns which
-// incarnation that is, 0 if none was started. One that has stopped by itself,
-// and may have, is started anew. The caller holds the server's turn.
+// revive starts the node unless it is running or must stay down. It also restarts a node that
+// has stopped with permission. It returns the new incarnation, or 0 if it started none. The
+// caller holds the server's turn.
 func (s *server) revive() (run int, err error) {
 	if n, run := s.running(); n != nil && n.Err() != nil && s.mayStop(run) && !s.staysDown() {
 		s.crash()
@@ -208,20 +207,18 @@ func (s *server) staysDown() bool {
 	return s.down > 0
 }
 
-// stands reports whether an incarnation is up and nothing strikes it.
+// stands reports whether an incarnation is running and no fault hinders it.
 func (s *server) stands(run int) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.down == 0 && s.node != nil && s.runs == run && s.node.Err() == nil
 }
 
-// strike notes down a fault that keeps the node down, or from working. The
-// caller holds the server's lock.
+// strike records a fault that stops or hinders the node. The caller holds the server's lock.
 func (s *server) strike() { s.down, s.strikes = s.down+1, s.strikes+1 }
 
-// undisturbed returns what reports whether no such fault has struck an
-// incarnation since the call, or did at the call, and none kept it from more
-// descriptors: then it need not answer.
+// undisturbed returns a function that reports whether an incarnation has been free of such
+// faults and of descriptor limits since this call. Only then must the node respond.
 func (s *server) undisturbed(run int) func() bool {
 	stood := s.stands(run)
 	s.mu.Lock()
@@ -271,14 +268,13 @@ func (a *arena) closeNodes() {
 	closing.Wait()
 }
 
-// A standstill makes a process stand still at its seams, as SIGSTOP would at
-// any instruction. A nil one lets everything pass. What the process does between
-// two seams, and what it times by the runtime's own clock, goes on: nobody sees
-// anything of it until it goes on.
+// A standstill simulates SIGSTOP by blocking a process in its calls to the simulation. Its
+// computation and runtime timers continue, but have no visible effect until it resumes. A nil
+// standstill never blocks.
 type standstill struct {
 	mu      sync.Mutex
 	changed *sync.Cond
-	holds   int // faults that make it stand still
+	holds   int // active calls of hold
 	dead    bool
 }
 
@@ -288,7 +284,7 @@ func newStandstill() *standstill {
 	return s
 }
 
-// pass blocks while the process stands still, and reports whether it lives.
+// pass blocks while the process is paused, and reports whether it is alive.
 func (s *standstill) pass() bool {
 	if s == nil {
 		return true
@@ -301,12 +297,12 @@ func (s *standstill) pass() bool {
 	return !s.dead
 }
 
-// hold makes the process stand still, once more; release takes one hold back.
+// hold pauses the process until release is called. Calls can be nested.
 func (s *standstill) hold() { s.change(func() { s.holds++ }) }
 
 func (s *standstill) release() { s.change(func() { s.holds-- }) }
 
-// end ends the process: whoever stands still learns that it is dead.
+// end marks the process as dead, and wakes its blocked goroutines.
 func (s *standstill) end() { s.change(func() { s.dead = true }) }
 
 func (s *standstill) change(change func()) {
@@ -316,8 +312,7 @@ func (s *standstill) change(change func()) {
 	s.changed.Broadcast()
 }
 
-// A stillClock is the clock of a process: it goes on while the process stands
-// still, but the process does not notice.
+// A stillClock is a node's clock. It advances during a pause, but its timers wait.
 type stillClock struct {
 	*Clock
 	still *standstill
@@ -332,7 +327,7 @@ func (c stillClock) AfterFunc(d time.Duration, f func()) tenure.Timer {
 	})
 }
 
-// A stillDisk is a disk as a process has it.
+// A stillDisk is a disk that observes one process's pauses and descriptor limit.
 type stillDisk struct {
 	*Disk
 	still *standstill
@@ -342,9 +337,8 @@ type stillDisk struct {
 // Open implements node.Storage.
 func (d stillDisk) Open() (node.Stores, error) { return d.open(d.still, d.host) }
 
-// A replica that embeds a node is in one process with it: they start, stand
-// still and die together, on one host and one clock. A node that stops by
-// itself leaves the replica without a store until both are started anew.
+// A replica shares a process, a host and a clock with its embedded node, so they start, pause
+// and die together. If the node stops, the replica has no store until both are restarted.
 
 // serverOf returns the server of the node that a replica embeds, nil if it
 // embeds none.
@@ -359,8 +353,8 @@ func (s *server) embed() {
 	}
 }
 
-// killEmbedded kills the replica that embeds the node, whose process crashes, and
-// returns what is left to do once the node is dead.
+// killEmbedded kills the replica that embeds a crashing node. It returns the cleanup to run
+// after the node has stopped.
 func (s *server) killEmbedded() (closeEmbedded func()) {
 	a, name := s.arena, s.arena.plan.EmbeddedIn(s.name)
 	a.mu.Lock()
@@ -374,19 +368,17 @@ func (s *server) killEmbedded() (closeEmbedded func()) {
 	return p.close
 }
 
-// killReplicas lets replicas die, and with them the nodes that they embed.
+// killReplicas kills replicas and their embedded nodes.
 func (a *arena) killReplicas(f *plan.Fault, hosts []string) func() {
 	return a.apart(f, hosts, (*arena).kill, (*arena).killHolders)
 }
 
-// pauseReplicas lets replicas stand still, and with them the nodes that they
-// embed.
+// pauseReplicas pauses replicas and their embedded nodes.
 func (a *arena) pauseReplicas(f *plan.Fault, hosts []string) func() {
 	return a.apart(f, hosts, (*arena).pause, (*arena).pauseHolders)
 }
 
-// apart takes a fault of hosts with a node in one way, and of the others in
-// another.
+// apart applies withNode to the hosts that have a node, and without to the others.
 func (a *arena) apart(f *plan.Fault, hosts []string, withNode, without take) (heal func()) {
 	var nodes, replicas []string
 	for _, host := range hosts {

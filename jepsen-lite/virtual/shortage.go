@@ -12,10 +12,10 @@ import (
 	"example.com/tenure/jepsen-lite/plan"
 )
 
-// What the process of a node may have too little of.
+// This file simulates a shortage of file descriptors or memory.
 
-// limitDescriptors lets nodes open no more connections and files than they have.
-// Whoever comes meanwhile waits, and is served soon after the heal.
+// limitDescriptors keeps nodes from opening more connections and files. New connections wait,
+// and must be served soon after the fault is healed.
 func (a *arena) limitDescriptors(_ *plan.Fault, names []string) func() {
 	return each(names, func(name string) func() {
 		s := a.nodes[name]
@@ -36,18 +36,18 @@ func (a *arena) limitDescriptors(_ *plan.Fault, names []string) func() {
 	})
 }
 
-// acceptsWithin is how soon a node has to take connections when it can.
+// acceptsWithin is how soon a node must accept connections after the limit is lifted.
 const acceptsWithin = 2 * time.Second
 
-// probeLimit fails the run if a process does not have the descriptors that its
-// faults let it.
+// probeLimit fails the run if a process's descriptor limit does not match its faults.
 func (a *arena) probeLimit(name string, host *Host) {
 	if err := host.probeLimit(); err != nil {
 		a.fail("the descriptors of %s: %w", name, err)
 	}
 }
 
-// Limit lets the process have no more descriptors than it has now, once more.
+// Limit restricts the process to its current number of descriptors until Unlimit is called.
+// Calls can be nested.
 func (h *Host) Limit() {
 	h.net.mu.Lock()
 	defer h.net.mu.Unlock()
@@ -57,14 +57,14 @@ func (h *Host) Limit() {
 	}
 }
 
-// Unlimit takes one Limit back.
+// Unlimit undoes one call of Limit.
 func (h *Host) Unlimit() {
 	h.net.mu.Lock()
 	defer h.net.mu.Unlock()
 	h.limits--
 }
 
-// unlimited returns what reports whether no Limit has stood since the call.
+// unlimited returns a function that reports whether no limit has been active since this call.
 func (h *Host) unlimited() func() bool {
 	h.net.mu.Lock()
 	defer h.net.mu.Unlock()
@@ -92,8 +92,8 @@ func (h *Host) descriptors() (open int) {
 	return open
 }
 
-// lacks returns the error of what takes another descriptor, nil if there is one. The
-// caller holds the network's lock.
+// lacks returns an error if the process cannot open another descriptor. The caller holds the
+// network's lock.
 func (h *Host) lacks() error {
 	if h.limits > 0 && h.descriptors() >= h.most {
 		return syscall.EMFILE
@@ -117,9 +117,8 @@ func (h *Host) canOpen(what string) error {
 // manyDescriptors are more than a process closes while it is probed.
 const manyDescriptors = 100
 
-// probeLimit listens on one port after the other, as the process could, and reports
-// one that can always do so and is limited, or can't and is not. It says nothing if
-// faults come or go meanwhile.
+// probeLimit opens listeners as the process, and returns an error if the result does not match
+// its limit. It returns nil if the faults change meanwhile.
 func (h *Host) probeLimit() error {
 	limits, lacks := h.standing(), false
 	for i := 1; i <= manyDescriptors && !lacks; i++ {
@@ -145,15 +144,14 @@ func (h *Host) standing() int {
 	return h.limits
 }
 
-// How long a process without memory stands still at a time, and works at a time.
+// A process that is short of memory alternates between pauses and work of these lengths.
 const (
 	gasps = 100 * time.Millisecond
 	works = 50 * time.Millisecond
 )
 
-// starve lets nodes have too little memory. What can be seen of that is a process
-// that stands still again and again, since its collector and the system look for
-// pages, until the system kills it and it is started anew.
+// starve simulates a shortage of memory. Each node pauses repeatedly, as it would for garbage
+// collection and paging, and is then killed and restarted.
 func (a *arena) starve(_ *plan.Fault, names []string) func() {
 	return each(names, func(name string) func() {
 		s := a.nodes[name]
@@ -176,7 +174,7 @@ func (a *arena) starve(_ *plan.Fault, names []string) func() {
 	})
 }
 
-// upTo draws a time.
+// upTo returns a random duration.
 func (a *arena) upTo(most time.Duration) time.Duration {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -13,9 +13,9 @@ import (
 	"example.com/tenure/node"
 )
 
-// startTwins starts a second process of each name, elsewhere, as somebody does who
-// takes a node for dead: with an empty disk, or with a copy of the node's. It may be
-// refused, and must change nothing.
+// startTwins starts a second process with each node's name, as an operator might who believes
+// that the node is dead. The twin has an empty disk or a copy of the node's. It may be refused,
+// and must change nothing.
 func (a *arena) startTwins(f *plan.Fault, names []string) func() {
 	return each(names, func(name string) func() {
 		s, where := a.nodes[name], name+"-twin"
@@ -52,12 +52,12 @@ func (a *arena) startTwins(f *plan.Fault, names []string) func() {
 			host.Die()
 			disk.Crash()
 			meet()
-			a.left.Go(func() { _ = twin.Close() }) // its disk is gone: that is an error
+			a.left.Go(func() { _ = twin.Close() }) // fails, because its disk is gone
 		}
 	})
 }
 
-// voters counts those of the cluster that a disk knows.
+// voters counts the voters in a disk's configuration.
 func voters(ctx context.Context, d *Disk) (count int) {
 	info, _ := node.BackupStopped(ctx, d, io.Discard) // a disk that can't be read knows none
 	for _, m := range info.Members {
@@ -68,8 +68,7 @@ func voters(ctx context.Context, d *Disk) (count int) {
 	return count
 }
 
-// copyTo gives an empty disk what this one has at one instant, while a process uses
-// it, as the copy of a folder has it.
+// copyTo atomically copies a disk that is in use to an empty one.
 func (d *Disk) copyTo(empty *Disk) error {
 	d.mu.Lock()
 	u, values := d.use, slices.Collect(maps.Keys(d.values))
