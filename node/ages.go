@@ -10,17 +10,16 @@ import (
 	"example.com/tenure/internal/wire"
 )
 
-// learnInterval is how often a node looks whom it still has to ask for ages.
+// learnInterval is how often a node checks which peers it still has to ask for ages.
 const learnInterval = 250 * time.Millisecond
 
 var errNotCaughtUp = errors.New("it has not applied the cluster's log yet")
 
-// learnAges asks the other members for how long they have seen each grant,
-// whenever this node has not seen them itself, or late: after a start, after a
-// snapshot that replaced its state, and once it has caught up after it was cut off.
-// Otherwise each of these would give tenures their TTL anew, and nodes that restart
-// one after the other would keep a dead holder's key for ever. Who doesn't answer is
-// asked again, for as long as any grant of before can last. It runs until the node stops.
+// learnAges asks the other members how long they have known each grant. It does so whenever
+// this node may have seen grants late: after a start, a snapshot installation or a partition.
+// Otherwise each of these would restart every TTL, and rolling restarts could keep a dead
+// holder's key indefinitely. A member that does not respond is asked again for up to the
+// largest TTL. learnAges runs until the node stops.
 func (n *Node) learnAges() {
 	var since time.Duration
 	var asked *sync.Map // the members that have answered, or are about to
@@ -36,13 +35,13 @@ func (n *Node) learnAges() {
 	}
 }
 
-// steadySince returns from when on this node has seen each grant itself, and in time.
+// steadySince returns the time since which this node has seen every grant promptly.
 func (n *Node) steadySince() time.Duration {
 	return max(n.machine.Since(), n.fresh.steadySince(n.machine.Applied()))
 }
 
-// learnFrom asks all other members, and waits for none of them: a host that is off takes
-// seconds not to answer.
+// learnFrom asks all other members in the background, because a request to a failed host takes
+// seconds.
 func (n *Node) learnFrom(asked *sync.Map) {
 	for _, s := range n.latest().Servers {
 		if _, before := asked.LoadOrStore(s.ID, true); before {
@@ -56,8 +55,8 @@ func (n *Node) learnFrom(asked *sync.Map) {
 	}
 }
 
-// agesFor answers who asks for ages. A node that has yet to catch up would leave out what it
-// has not applied, and not be asked again.
+// agesFor returns a page of ages for a peer. A node that has not caught up returns none,
+// because the peer would accept an incomplete list and not ask again.
 func (n *Node) agesFor(from uint32) machine.Ages {
 	if n.age() < 0 {
 		return machine.Ages{}
@@ -65,8 +64,8 @@ func (n *Node) agesFor(from uint32) machine.Ages {
 	return n.machine.Ages(from)
 }
 
-// askAges takes in all ages that a member knows. Only where the log is the same
-// does an index stand for the same grants.
+// askAges learns all ages that a member knows. An index identifies the same grants only within
+// one cluster.
 func (n *Node) askAges(ctx context.Context, addr string) error {
 	for from := uint32(0); ; {
 		var page machine.Ages

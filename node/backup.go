@@ -34,15 +34,14 @@ import (
 // It holds keys, owners and addresses, and no secret.
 const backupMagic = "tenure backup 1\n"
 
-// A BackupInfo is what a backup says of itself.
+// A BackupInfo is the metadata of a backup.
 type BackupInfo struct {
 	ClusterID string `json:"cluster_id"`
-	// Predecessors are the clusters whose backups that one was restored from, the
-	// newest first.
+	// Predecessors are the clusters from which this cluster was restored, newest first.
 	Predecessors []string  `json:"predecessors,omitempty"`
 	TakenAt      time.Time `json:"taken_at"` // by the clock of the host that took it
-	// Term and Index are those of the newest log entry in it. Of the folders of
-	// two nodes, the newer is the one with the higher term, then index.
+	// Term and Index identify the newest log entry in the backup. To find the newer of two data
+	// directories, compare their terms and then their indexes.
 	Term  uint64 `json:"term"`
 	Index uint64 `json:"index"`
 	// HighestEpoch is the highest of all epochs in it.
@@ -53,9 +52,9 @@ type BackupInfo struct {
 	Members      []tenure.Member `json:"members"`
 }
 
-// Backup writes a backup of all that was acknowledged before the call, from
-// this node's own state, while the node goes on. It needs a quorum. It blocks
-// until w has all of it, or ctx ends; what it wrote until an error is no backup.
+// Backup writes a backup of everything that was acknowledged before the call. It uses this
+// node's state and needs a quorum. The node keeps serving. Backup blocks until it has written
+// everything or ctx is cancelled. After an error, the output is not a valid backup.
 func (n *Node) Backup(ctx context.Context, w io.Writer) (info BackupInfo, err error) {
 	ctx, cancel := n.bound(ctx)
 	defer cancel()
@@ -84,9 +83,9 @@ func (n *Node) Backup(ctx context.Context, w io.Writer) (info BackupInfo, err er
 	return writeBackup(ctx, w, info, state)
 }
 
-// BackupStopped writes a backup from the data of a node that does not run. It
-// takes the log whole: entries at its end of which nobody knows whether a
-// quorum had them count as applied, which is one of their two outcomes.
+// BackupStopped writes a backup from a stopped node's data. It applies the whole log, including
+// final entries that may not have been committed. Their outcome was unknown, so this is a valid
+// result.
 func BackupStopped(ctx context.Context, data Storage, w io.Writer) (BackupInfo, error) {
 	data, err := migrate.ForBackup(data)
 	if err != nil {
@@ -214,9 +213,8 @@ func (s *summed) Write(p []byte) (int, error) {
 	return s.w.Write(p)
 }
 
-// InspectBackup reads a backup to its end and returns what it says of itself.
-// The error says what is wrong with one that was cut, changed, or never was a
-// backup.
+// InspectBackup verifies a whole backup and returns its metadata. It returns an error if the
+// input is truncated, modified or not a backup.
 func InspectBackup(backup io.ReadSeeker) (BackupInfo, error) {
 	info, _, err := openBackup(backup)
 	return info, err
@@ -266,35 +264,33 @@ func openBackup(backup io.ReadSeeker) (info BackupInfo, snapshot io.Reader, err 
 	return info, content, nil
 }
 
-// A RestoreConfig says what a backup becomes. ID and one of Dir and Storage are
-// required.
+// A RestoreConfig configures [Restore]. ID and either Dir or Storage are required.
 type RestoreConfig struct {
-	// ID is the name of the node that the data will be of.
+	// ID is the ID of the restored node.
 	ID string
-	// Dir is the folder of its data: one that does not exist, or is empty. It may be
-	// the mount of a volume, or a link.
+	// Dir is its data directory, which must be empty or absent. It may be a mount point or a link.
 	Dir string
 	// Storage replaces Dir. After an error it must be emptied.
 	Storage Storage
-	// EpochAbove is the highest epoch that any store of the service's data holds,
-	// where the clock can't tell what the old cluster reached: every later one is
-	// above it, by more than was granted and never written. 0 is none.
+	// EpochAbove is the highest epoch in any of the service's data stores. Set it if the clock
+	// does not bound the old cluster's epochs. New epochs exceed it by a margin for epochs that
+	// were granted and never written. 0 means none.
 	EpochAbove uint64
-	// LargestTTL is the old cluster's, where it was raised after the backup, which
-	// can't know that. 0 is what the backup says.
+	// LargestTTL is the old cluster's largest TTL, if it was raised after the backup. 0 uses the
+	// backup's value.
 	LargestTTL time.Duration
 	// HoldersStopped says that no holder of the old cluster runs any more.
 	// Otherwise nothing is granted for the old cluster's largest TTL.
 	HoldersStopped bool
-	// Network replaces TCP in asking whether the old cluster is still there.
+	// Network replaces TCP for the check that the old cluster has stopped.
 	Network Network
-	// TLS is for asking nodes that have it; any certificate that they believe will do.
+	// TLS is used for that check. Any certificate that the old nodes trust is sufficient.
 	TLS *auth.TLS
-	// Now is the present time; the zero time asks the host.
+	// Now is the current time. The zero value uses the host's clock.
 	Now time.Time
 }
 
-// A Restored says what a restore made.
+// A Restored is the result of [Restore].
 type Restored struct {
 	ClusterID string        // of the new cluster
 	EpochBase uint64        // every later epoch is above it
@@ -309,17 +305,16 @@ const unwrittenEpochs = 1 << 20
 // askTimeout is how long a restore waits for each node of the old cluster.
 const askTimeout = 2 * time.Second
 
-// Restore makes the data of the only node of a new cluster from a backup. The
-// node is started as one that was a member already, and others join it empty.
+// Restore creates the data of a new cluster's only node from a backup. Start that node like an
+// existing member, and let the others join with empty directories.
 //
-// What the old cluster granted after the backup is unknown to the new one, so
-// every tenure is ended, every later epoch is above all that any life of the
-// cluster can have reached, and nothing is granted until the holders of the old
-// cluster have fenced themselves. That rests on the old cluster being gone: it
-// refuses while anybody answers at its addresses but nodes that wait for a cluster,
-// and the caller confirms that none of its nodes will ever run again.
+// The new cluster does not know what the old one granted after the backup. It therefore ends
+// every tenure, starts above every epoch that a predecessor can have reached, and grants
+// nothing until the old holders have reached their fences. This requires that the old cluster
+// is gone. Restore fails if anything responds at the old addresses, except nodes without a
+// cluster. The caller must ensure that no old node runs again.
 //
-// After an error, or a crash, it can be called again. A value that can't be is a
+// Restore can be called again after an error or a crash. An invalid setting returns a
 // [*tenure.InvalidError].
 func Restore(ctx context.Context, backup io.ReadSeeker, cfg RestoreConfig) (Restored, error) {
 	if err := validateID("id", cfg.ID); err != nil {

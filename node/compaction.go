@@ -24,8 +24,7 @@ func (n *Node) renewSnapshot() {
 		defer cancel()
 		_, err := n.readIndex(ctx) // an entry, so that the snapshot is newer
 		if err == nil {
-			// It is taken by now or being taken. Nobody waits for its end: Raft
-			// never tells it if the disk fails meanwhile.
+			// The future is ignored, because Raft never resolves it if the disk fails.
 			n.raft.Load().Snapshot()
 		}
 		n.log.Info("asked for a snapshot for a follower without any entry in common", "error", err)
@@ -42,10 +41,10 @@ func (n *Node) renewSnapshot() {
 // that lag.
 const (
 	logBytes       = 16 << 20
-	logShare       = 16 // bytes a record: about a quarter of what one takes in a snapshot
+	logShare       = 16 // bytes per record: about a quarter of its size in a snapshot
 	logSizeEvery   = time.Second
 	minThreshold   = 2 * minTrailingLogs
-	entriesToJudge = 16 // fewer tell nothing of the size of entries
+	entriesToJudge = 16 // the smallest sample for the average entry size
 )
 
 // logLimits returns how many entries lead to a snapshot and how many stay behind

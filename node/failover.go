@@ -10,30 +10,29 @@ import (
 	"example.com/tenure/internal/wire"
 )
 
-// When a process dies, its kernel closes its connections and refuses new ones.
-// Followers that see both of their leader need not wait for a timeout. The rules
-// that keep them from changing a leader that lives, or each other's:
+// When a process dies, its kernel closes its connections and refuses new ones. Followers that
+// observe both for their leader need not wait for a timeout. These rules keep them from
+// deposing a live leader, or one that was just elected:
 //
-//   - Connections alone say nothing, networks break them. The address must
-//     refuse, twice in a row, which only a host without that listener does, or
-//     a proxy in between: see Config.Proxied.
-//   - The voters stand one after the other, in the order of their ids, each only
-//     if nobody leads by then. Two at once would split the votes.
-//   - No node that leads, or follows another leader, is made to stand.
-//   - Neither is one that has voted since. Its candidate may still be waiting for a disk.
+//   - Closed connections prove nothing, because networks break them. The address must
+//     also refuse two dials in a row, which only a host without the listener does, or
+//     a proxy: see Config.Proxied.
+//   - The voters campaign in the order of their IDs, each only if there is no leader
+//     by then. Concurrent candidates would split the votes.
+//   - A node does not campaign if it leads or follows another leader.
+//   - Nor does it if it has voted since. Its candidate may still be waiting for a disk.
 
 const (
-	// refusalPause is the first pause between two dials; each is twice as long.
-	// A dying process may close its listener after its connections, and later
-	// still where it hardly gets a processor.
+	// refusalPause is the first pause between two dials, and doubles after each. A dying process
+	// may close its listener after its connections, especially on a busy host.
 	refusalPause = 3 * time.Millisecond
 	refusalTime  = 100 * time.Millisecond // for one dial
-	// standPatience is how long Raft may take to notice that it is to stand.
-	// The reasons may be gone after that.
+	// standPatience is how long Raft may take to accept the request for an election. After that,
+	// the conditions are checked again.
 	standPatience = 2 * time.Millisecond
 )
 
-// peerLeft hears that all connections of Raft's from the node at addr have ended.
+// peerLeft is called when all Raft streams from the node at addr have closed.
 func (n *Node) peerLeft(addr string) {
 	id, leads := n.leader()
 	if leads == "" || addr != leads || n.cfg.Proxied {
@@ -56,8 +55,7 @@ func (n *Node) refusedVote(term uint64) {
 	}
 }
 
-// succeed stands for election in this node's turn if the leader's process, which
-// was at addr, has ended.
+// succeed starts an election in this node's turn if the leader's process at addr has exited.
 func (n *Node) succeed(id, addr string, term uint64) {
 	turn := n.turnAfter(id)
 	if turn < 0 || n.unreachable() || !n.refuses(addr) {
@@ -79,8 +77,8 @@ func (n *Node) succeed(id, addr string, term uint64) {
 	}
 }
 
-// turnAfter returns how many voters stand before this one when the leader of that
-// id has gone, or -1 if this node is no voter.
+// turnAfter returns how many voters campaign before this one after the given leader has exited,
+// or -1 if this node is not a voter.
 func (n *Node) turnAfter(leader string) int {
 	var voters []raft.ServerID
 	for _, s := range n.latest().Servers {
@@ -92,9 +90,8 @@ func (n *Node) turnAfter(leader string) int {
 	return slices.Index(voters, n.identity().serverID())
 }
 
-// awaitTurn gives the voters that stand before this one the time to write down
-// their term and vote and to collect the others'. Where this node has refused one
-// its vote, whose log lacks what this one's has, little is left to wait for.
+// awaitTurn gives the earlier voters time to complete their elections. It waits less once this
+// node has refused a vote, because that candidate will probably lose.
 func (n *Node) awaitTurn(turn int) {
 	if turn == 0 {
 		return
@@ -108,8 +105,8 @@ func (n *Node) awaitTurn(turn int) {
 	}
 }
 
-// refuses reports whether nobody listens at the leader's address any more. It
-// gives up once the leader is heard of, or the election timeout has passed.
+// refuses reports whether the leader's address refuses connections. It gives up when the leader
+// makes contact, or after the election timeout.
 func (n *Node) refuses(addr string) bool {
 	began, refused := time.Now(), 0
 	for wait := refusalPause; time.Since(began) < n.cfg.ElectionTimeout && !n.raft.Load().LastContact().After(began); wait *= 2 {

@@ -17,40 +17,37 @@ import (
 )
 
 const (
-	// followTime is how long a client's watch waits for an event before it is
-	// answered without one, which tells the client how new its view is; and
-	// followIdle how long a feed is kept that nobody asks for.
+	// followTime is how long a client's watch waits for an event. The empty response then shows
+	// the client how recent its view is. followIdle is how long an unused feed is kept.
 	followTime = time.Second
 	followIdle = 30 * time.Second
-	// followMore is how long an answer waits for more events, so that they go together:
-	// longer where many follow, at followEach for each up to followMost, so that telling a
-	// hundred of each log entry by itself doesn't take all processors. There are
-	// mostFollowed in a block.
+	// followMore is how long a response waits to batch more events. The wait grows by followEach
+	// per client, up to followMost, so that many clients do not use all CPUs. A block has at most
+	// mostFollowed events.
 	followMore   = time.Millisecond
 	followEach   = 100 * time.Microsecond
 	followMost   = 20 * time.Millisecond
 	mostFollowed = 4096
-	// feedBytes is how many bytes of events all feeds together keep for clients that are
-	// behind, each the same part, but at least leastFeed if somebody follows it; and answerBytes
-	// about how many a feed gives in one answer. An event that is not in a block yet takes eventBytes.
+	// feedBytes limits the events that all feeds keep for lagging clients. Each feed gets an equal
+	// share, and at least leastFeed while it has a client. answerBytes is the approximate size
+	// limit of a response. An event that is not in a block yet counts as eventBytes.
 	feedBytes   = 16 << 20
 	leastFeed   = 64 << 10
 	answerBytes = 1 << 20
 	eventBytes  = 72
-	// mostFeeds is how many there may be. For one more, another makes room for which
-	// nobody asks at the moment.
+	// mostFeeds limits the number of feeds. At the limit, a new feed evicts an idle one.
 	mostFeeds = 1024
-	// leastJudged is how many tenures all feeds together may judge at least, at some 150
-	// bytes each, and judgedShare how many times those that stand.
+	// All feeds together may check the expiry of judgedShare times the number of held tenures, and
+	// of at least leastJudged. Each takes about 150 bytes.
 	leastJudged = 1 << 16
 	judgedShare = 4
-	// fewJudged is up to how many a feed counts as small, such as that of a fleet's members.
-	// Those together may judge leastJudged besides, so that large ones don't keep them out.
+	// A feed that checks at most fewJudged tenures is small, such as that of a fleet's members.
+	// Small feeds share a separate budget of leastJudged, so that large ones cannot exclude them.
 	fewJudged = 512
 )
 
-// feeds are the watches of this node's clients. Those who watch the same have one
-// feed, so that its events are found, judged and encoded once, however many follow.
+// feeds are the watches of this node's clients. Identical watches share a feed, so that each
+// event is found, checked and encoded once.
 type feeds struct {
 	mu    sync.Mutex
 	open  map[tenure.WatchOptions]*feed
@@ -73,8 +70,7 @@ type feed struct {
 	fresh  []tenure.Event
 	news   chan struct{} // closed when there is something fresh; nil if nobody waits
 	newest uint64        // index of the newest event
-	// judged has the last judgement of each tenure that was told to be overdue or
-	// expired, for those who begin to follow later.
+	// judged has the latest overdue or expired event of each tenure, for clients that join later.
 	judged map[string]tenure.Event
 	err    error         // why there are no more events
 	asking int           // clients that wait for an answer
@@ -100,8 +96,8 @@ func (n *Node) watchFor(ctx context.Context, ask *wire.Follow) (encoded, error) 
 	return f.next(ctx, ask.Next)
 }
 
-// join has a client follow a feed, which is opened if there is none. As long as that has
-// not looked, it may judge all tenures; only if there is no room for so many are they counted.
+// join adds a client to a feed, and opens the feed if necessary. A new feed is assumed to check
+// all tenures. Its tenures are counted only if that assumption exceeds the budget.
 func (fs *feeds) join(n *Node, o tenure.WatchOptions) (encoded, error) {
 	if o.Expiry == "" {
 		return fs.tryJoin(n, o, 0)
@@ -144,8 +140,8 @@ func (fs *feeds) tryJoin(n *Node, o tenure.WatchOptions, judges int) (encoded, e
 	return f.begin(), nil
 }
 
-// makeRoom sees to it that there may be one more feed, which judges so many tenures. It is
-// called with the lock held.
+// makeRoom frees capacity for one more feed that checks the given number of tenures. The caller
+// holds the lock.
 func (fs *feeds) makeRoom(n *Node, judged int) error {
 	_, held := n.machine.Len()
 	few, most := judged <= fewJudged, max(leastJudged, judgedShare*held)
@@ -161,7 +157,7 @@ func (fs *feeds) makeRoom(n *Node, judged int) error {
 		}
 	}
 	full := func() bool { return len(fs.open) >= mostFeeds || judged > most }
-	for _, f := range fs.open { // in no order: most likely one of whoever opens many
+	for _, f := range fs.open { // random order most likely evicts a feed of a client that opens many
 		if !full() {
 			return nil
 		}
@@ -179,16 +175,16 @@ func (fs *feeds) makeRoom(n *Node, judged int) error {
 	return &tenure.UnavailableError{Reason: fmt.Sprintf("clients watch %d different sets of keys at this node, which is its limit: try another node or retry later", len(fs.open))}
 }
 
-// rests reports whether nobody has asked for the feed for a while. One that judges makes
-// no room before: to begin another takes a look at all its tenures, and whoever begins one
-// after the other would have the node do nothing else.
+// rests reports whether the feed has been unused for a while. A feed that checks expiry is not
+// evicted earlier. Opening one reads all its tenures, so a client that kept opening them could
+// occupy the node.
 func (f *feed) rests() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.asking == 0 && f.node.cfg.Clock.Now()-f.asked > followTime
 }
 
-// judges returns how many tenures the feed judges, of those that stand.
+// judges returns the number of held tenures whose expiry the feed checks.
 func (f *feed) judges(held int) int {
 	if f.options.Expiry == "" {
 		return 0
@@ -196,7 +192,7 @@ func (f *feed) judges(held int) int {
 	return cmp.Or(expiry.Judges(f.watch), held)
 }
 
-// enter and leave count who asks. A feed that nobody asks for is closed.
+// enter and leave count the waiting clients. An unused feed is closed.
 func (f *feed) enter() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -242,7 +238,7 @@ func (fs *feeds) drop(f *feed) bool {
 	return true
 }
 
-// read takes in the watch's events, those of an entry together.
+// read adds the watch's events to the feed, one log entry at a time.
 func (f *feed) read(ctx context.Context) {
 	var entry []tenure.Event
 	for {
@@ -274,9 +270,9 @@ func (f *feed) read(ctx context.Context) {
 	}
 }
 
-// take takes in an event, and keeps what is to be told to those who come later. A
-// judgement of a tenure that has ended is left out: who begins to follow at this moment
-// will not hear of the end, which came before. It is called with the lock held.
+// take adds an event, and keeps what later clients need. It omits the expiry of a tenure that
+// has ended, because a client that joins now would never see that end. The caller holds the
+// lock.
 func (f *feed) take(e *tenure.Event) {
 	switch f.newest = max(f.newest, e.Index); e.Kind {
 	case tenure.EventOverdue, tenure.EventExpired:
@@ -285,7 +281,7 @@ func (f *feed) take(e *tenure.Event) {
 		}
 		f.judged[e.Record.Key] = *e
 	case tenure.EventMissed:
-		clear(f.judged) // the watch tells it anew
+		clear(f.judged) // the watch reports them again
 	default:
 		delete(f.judged, e.Record.Key)
 	}
@@ -312,8 +308,8 @@ func (f *feed) isFollowed() bool {
 	return f.served && (f.asking > 0 || f.node.cfg.Clock.Now()-f.asked < followTime)
 }
 
-// reused returns room for the next events: that of the last ones, unless they were so many
-// that a thousand feeds could not all keep it.
+// reused returns the buffer for the next events. It reuses the previous one unless that is too
+// large for a thousand feeds to keep.
 func reused(events []tenure.Event) []tenure.Event {
 	if cap(events) > 64 {
 		return nil
@@ -321,8 +317,8 @@ func reused(events []tenure.Event) []tenure.Event {
 	return events[:0]
 }
 
-// seal makes a block of what is fresh, and drops the oldest blocks if there are too many: the
-// newest stays only for those who follow. It is called with the lock held.
+// seal encodes the new events as a block, and drops the oldest blocks beyond the feed's share.
+// The newest block is exempt only while the feed has clients. The caller holds the lock.
 func (f *feed) seal() {
 	if len(f.fresh) == 0 {
 		return
@@ -341,7 +337,7 @@ func (f *feed) seal() {
 	}
 }
 
-// begin returns where a client begins that follows from now on.
+// begin returns the starting position of a new client.
 func (f *feed) begin() encoded {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -351,7 +347,7 @@ func (f *feed) begin() encoded {
 		begun.Next = 0 // all of this feed comes after what the client has seen
 		return wire.AppendFollowed(nil, &begun)
 	}
-	begun.Age = f.node.age() // before the look: all up to there is in the state
+	begun.Age = f.node.age() // read first, so that the state is at least this recent
 	begun.Seen = f.node.ring.Newest()
 	return wire.AppendFollowed(nil, &begun, wire.AppendEvents(nil, f.judgements(nil)))
 }
@@ -366,8 +362,8 @@ func (f *feed) judgements(to []tenure.Event) []tenure.Event {
 	return to
 }
 
-// next returns the answer with the blocks from a number on. It is put together without
-// the lock, so that those who are far behind hold up nobody else.
+// next returns a response with the blocks from the given number on. It builds the response
+// without the lock, so that lagging clients do not delay others.
 func (f *feed) next(ctx context.Context, from uint64) (encoded, error) {
 	answer, blocks, err := f.after(ctx, from)
 	if err != nil {
@@ -421,7 +417,7 @@ func (f *feed) after(ctx context.Context, from uint64) (answer wire.Followed, bl
 	return answer, blocks, nil
 }
 
-// await waits until there are news, and a moment longer for more of them.
+// await waits for a new event, and then briefly for more.
 func (f *feed) await(ctx context.Context, news <-chan struct{}, more time.Duration) {
 	late := make(chan struct{})
 	timer := f.node.cfg.Clock.AfterFunc(followTime, func() { close(late) })

@@ -16,13 +16,12 @@ import (
 	"example.com/tenure/internal/wire"
 )
 
-// handler answers the operations of the framed protocol: from clients, and from
-// other nodes that pass on what they were asked.
+// handler serves the binary protocol, to clients and to nodes that forward requests.
 type handler struct {
 	node  *Node
 	conn  net.Conn
 	guard *access.Guard // of the other end
-	// client says that the other end is no node.
+	// client is true if the peer is not a node.
 	client bool
 }
 
@@ -60,7 +59,7 @@ func (h *handler) Handle(req *wire.Request) {
 		serve(n, req, func(ctx context.Context, l tenure.Listing) (any, error) {
 			checked := l
 			checked.Cursor = ""                        // still has its index; List validates the rest
-			if err := checked.Validate(); err != nil { // what can't be need not wait for its turn
+			if err := checked.Validate(); err != nil { // an invalid request need not wait for its turn
 				return nil, err
 			}
 			return list(ctx, l)
@@ -94,8 +93,7 @@ func (h *handler) Handle(req *wire.Request) {
 	}
 }
 
-// hops is how many times a request may still be passed on: once, and never
-// again.
+// hops returns how often a request may still be forwarded. A request is forwarded at most once.
 func hops(req *wire.Request) int {
 	if req.Flags&wire.FlagForwarded != 0 {
 		return 0
@@ -139,11 +137,10 @@ func serve[Ask any](n *Node, req *wire.Request, f func(ctx context.Context, ask 
 	})
 }
 
-// mostReads is how many reads of clients over the framed protocol are under way at a
-// time. The others sleep. Whoever asks without waiting for the answers would have thousands of
-// goroutines ready to run else, and Raft and the renewals of others would stand
-// behind all of them, at every step. Listings have fewer turns, and their own: one takes
-// as long as thousands of the others.
+// mostReads limits the concurrent reads of clients over the binary protocol. Without it, a
+// client that does not wait for responses could make thousands of goroutines runnable, which
+// would delay Raft and renewals. Listings have a separate, lower limit, because one takes as
+// long as thousands of other reads.
 const (
 	mostReads    = 256
 	mostListings = 16
@@ -153,8 +150,8 @@ const (
 // a turn to about a thousand. More of them delay renewals, when they start or end together.
 const readMemory = 24 << 10
 
-// inTurn has f wait until there are fewer reads than that. What another node passes
-// on had its turn there: two nodes must not wait for each other.
+// inTurn makes f wait for a free slot. A forwarded request has already waited at its first
+// node, and is exempt so that two nodes cannot wait for each other.
 func inTurn[Ask any](h *handler, turns chan struct{}, f func(context.Context, Ask) (any, error)) func(context.Context, Ask) (any, error) {
 	if !h.client {
 		return f
@@ -170,7 +167,7 @@ func inTurn[Ask any](h *handler, turns chan struct{}, f func(context.Context, As
 	}
 }
 
-// affordable refuses a request for which there is no memory, as Spend or Linger say.
+// affordable refuses a request if Spend or Linger found no memory for it.
 func affordable(req *wire.Request, err error) bool {
 	if err != nil {
 		req.Reply(wire.AppendFailure(nil, &tenure.UnavailableError{Reason: err.Error()}))
@@ -182,7 +179,7 @@ func malformed(err error) error {
 	return &tenure.InvalidError{Field: "request", Value: err.Error(), Bound: "well formed"}
 }
 
-// serveLease proposes a batch if this node leads, and passes it on if it may.
+// serveLease proposes a batch if this node leads, and otherwise forwards it if that is allowed.
 // It starts no goroutine on the leader.
 func (h *handler) serveLease(req *wire.Request) {
 	n := h.node
@@ -205,7 +202,7 @@ func (h *handler) serveLease(req *wire.Request) {
 		req.Reply(wire.AppendFailure(nil, n.notLeader()))
 		return
 	}
-	// What waits has memory of its own, and must not need it twice.
+	// A waiting request has a separate memory budget, and must not be charged twice.
 	if waiting && !affordable(req, req.Linger()) || first.Kind == fsm.Acquire && !affordable(req, req.Demote()) ||
 		!affordable(req, req.Spend(count*commandMemory)) {
 		return
@@ -268,8 +265,7 @@ func submit(req *wire.Request, s *leader.Sequencer, ask *leader.Request) {
 	req.OnEnd(func() { s.End(ask, context.Canceled) })
 }
 
-// passOn makes one attempt at the leader on behalf of another's caller, which
-// decides itself whether to make another one.
+// passOn forwards a batch to the leader once. The caller decides whether to retry.
 func (h *handler) passOn(req *wire.Request, b route.Batch) {
 	ctx, cancel := h.node.bound(req.Context())
 	defer cancel()

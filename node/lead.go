@@ -37,8 +37,8 @@ func pause(ctx context.Context, d time.Duration) {
 	}
 }
 
-// lead runs one leadership. It ends when Raft tells of any change, also of one
-// from leader to leader, since what lies between is not known.
+// lead runs one leadership. Any signal from Raft ends it, even if the node still leads, because
+// another node may have led in between.
 func (n *Node) lead(ctx context.Context, r *raft.Raft) {
 	ctx, end := context.WithCancel(ctx)
 	defer end()
@@ -91,9 +91,9 @@ func (n *Node) watchLeadership(ctx context.Context, r *raft.Raft) {
 	}
 }
 
-// watchLeader ends the calls to a leader that another one has replaced, until
-// the node stops. A deposed leader answers what waits on it; one that vanished
-// does not, and its connection would take seconds to be noticed.
+// watchLeader cancels the calls to each replaced leader, until the node stops. A deposed leader
+// fails its pending calls, but a vanished one does not, and its connection takes seconds to
+// time out.
 func (n *Node) watchLeader(r *raft.Raft) {
 	changes := make(chan raft.Observation, 16)
 	observer := raft.NewObserver(changes, false, func(o *raft.Observation) bool {
@@ -121,8 +121,7 @@ func (n *Node) watchLeader(r *raft.Raft) {
 	}
 }
 
-// retire lets a former leader answer what it can, and then ends the calls that
-// still wait for it.
+// retire gives a former leader time to respond, and then cancels the remaining calls to it.
 func (n *Node) retire(addr string) {
 	n.background.start(func() {
 		pause(n.ctx, n.timeouts().Contact)

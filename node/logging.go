@@ -9,23 +9,21 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// What the log says of a state that lasts: that it has begun, now and then that it
-// still lasts, and its end. Raft says it at each attempt instead, several times a
-// second for a peer that is away.
+// The node logs a lasting condition when it begins, at growing intervals, and when it ends.
+// Raft would log each failed attempt, several times per second for an unreachable peer.
 
-// outageReminders are how long after its beginning an outage is told; from the last
-// one on once a day.
+// outageReminders are the durations after which an outage is logged. After the last, it is
+// logged daily.
 var outageReminders = []time.Duration{2 * time.Second, 10 * time.Minute, time.Hour, 24 * time.Hour}
 
-// An outage is something that should be there and may not be. One goroutine at a
-// time uses it.
+// An outage tracks the absence of a peer or a leader. It is not safe for concurrent use.
 type outage struct {
 	since time.Duration // when it began; 0 while there is none
-	told  int           // how many times
+	told  int           // how often it was logged
 }
 
-// note says whether it is there now, and logs what is news. What names it: "node n3
-// has been unreachable for 10m0s".
+// note records the current state, and logs a change or a reminder, such as "n3 has been
+// unreachable for 10m0s".
 func (o *outage) note(log hclog.Logger, now time.Duration, missing bool, what, state string, details ...any) {
 	now++ // a clock may start at 0
 	lasted := (now - o.since).Round(time.Second)
@@ -51,9 +49,8 @@ func reminder(told int) time.Duration {
 	return time.Duration(told-last+1) * outageReminders[last]
 }
 
-// A raftLog is the log of Raft and its transport. Their errors are those that
-// somebody should look at: what comes of a peer that is not there, or of stopping
-// this node, is a detail, and what is said again and again is said a few times.
+// A raftLog is the logger of Raft and its transport. It lowers messages to the debug level if
+// they result from an absent peer or from this node's shutdown, or if they keep repeating.
 type raftLog struct {
 	hclog.Logger
 	ctx     context.Context // ends when the node stops
@@ -64,8 +61,8 @@ func (n *Node) raftLog(name string) hclog.Logger {
 	return raftLog{n.log.Named(name), n.ctx, &repeats{}}
 }
 
-// absences are what they report when a peer is not there, or follows another leader
-// by now. The node itself tells who is away.
+// absences are Raft's messages about a peer that is unreachable or follows another leader. The
+// node logs unreachable peers itself.
 var absences = map[string]bool{
 	"failed to heartbeat to":                                   true,
 	"failed to contact":                                        true,
@@ -113,28 +110,27 @@ func (l raftLog) ResetNamed(name string) hclog.Logger {
 	return raftLog{l.Logger.ResetNamed(name), l.ctx, l.repeats}
 }
 
-// A message that comes again within repeatPause is told freeRepeats times, and then the
-// 10th, the 100th time and so on.
+// A message that keeps repeating within repeatPause is logged freeRepeats times, and then the
+// 10th time, the 100th time and so on.
 const (
 	freeRepeats = 3
 	repeatPause = time.Minute
 )
 
-// repeats remembers what was said.
+// repeats counts repeated messages.
 type repeats struct {
 	mu   sync.Mutex
 	said map[string]*repeat // by message: Raft has some dozens
 }
 
 type repeat struct {
-	last     time.Time // that it came
+	last     time.Time // its latest occurrence
 	count    int       // without a pause
-	next     int       // which one is told
+	next     int       // the count at which it is logged again
 	withheld int
 }
 
-// next reports whether a message that comes now is to be told, and how many like it
-// were not.
+// next reports whether to log a message, and how many of its repetitions were suppressed.
 func (r *repeats) next(msg string, now time.Time) (withheld int, tell bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -13,9 +13,9 @@ import (
 	"example.com/tenure/internal/exposition"
 )
 
-// figures count what no state remembers.
+// figures holds the metrics that cannot be derived from the node's state.
 type figures struct {
-	leaders    atomic.Uint64 // that this node has followed or been, one after the other
+	leaders    atomic.Uint64 // the number of leader changes that this node has seen
 	commits    times
 	lastBackup atomic.Int64 // Unix time, 0 if this process wrote none
 
@@ -24,7 +24,7 @@ type figures struct {
 	refused map[string]uint64       // connections, by reason
 }
 
-// times are how often something happened and how long it took together.
+// times holds the count and the total duration of an operation.
 type times struct {
 	count, total atomic.Uint64
 	buckets      exposition.Histogram
@@ -44,13 +44,13 @@ type peerFigures struct {
 	outage     outage                   // as the log tells it
 }
 
-// A peerSeen is what a peer said last.
+// A peerSeen is a peer's latest response to a probe.
 type peerSeen struct {
 	version string
 	behind  uint64 // entries that were committed and that it had not applied
 }
 
-// peer returns the figures of the node with that id.
+// peer returns the metrics of the node with the given ID.
 func (f *figures) peer(id string) *peerFigures {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -65,7 +65,7 @@ func (f *figures) peer(id string) *peerFigures {
 	return p
 }
 
-// answered notes a question to a peer, that took so long.
+// answered records the result and the duration of a probe.
 func (p *peerFigures) answered(seen *peerSeen, err error, took time.Duration) {
 	if err != nil {
 		p.seen.Store(nil)
@@ -86,9 +86,8 @@ func (f *figures) refuse(reason string) {
 	f.refused[reason]++
 }
 
-// WriteMetrics writes the node's figures in Prometheus' text format, as its port
-// serves them at /metrics. No label names a key or an owner. It does not block
-// on anything but w.
+// WriteMetrics writes the node's metrics in the Prometheus text format, as served at /metrics.
+// No label contains a key or an owner. It blocks only on w.
 func (n *Node) WriteMetrics(w io.Writer) error {
 	var out exposition.Writer
 	s := n.Status()

@@ -20,15 +20,14 @@ type proposer struct {
 	refusals refusals
 }
 
-// refusals are those of entries because of a transfer of leadership, with no
-// entry between them that was taken.
+// refusals tracks consecutive entries that Raft refused because of a leadership transfer.
 type refusals struct {
 	mu     sync.Mutex
 	last   time.Duration // since the node's start; 0 if there is none
 	lasted time.Duration // without the pauses
 }
 
-// enqueueTimeout bounds how long Raft's main loop may take to look at an entry.
+// enqueueTimeout limits how long Raft's main loop may take to accept an entry.
 const enqueueTimeout = time.Second
 
 // awaitFuture returns the future's error, or raft.ErrRaftShutdown once the node
@@ -71,8 +70,7 @@ func (p *proposer) propose(entry []byte) <-chan leader.Outcome {
 	return out
 }
 
-// outcome sorts what Raft says into what the caller knows. When in doubt, the
-// entry may have been applied.
+// outcome classifies an error of Raft. When in doubt, the entry may have been applied.
 func (p *proposer) outcome(err error) leader.Outcome {
 	switch {
 	case errors.Is(err, raft.ErrNotLeader):
@@ -87,14 +85,13 @@ func (p *proposer) outcome(err error) leader.Outcome {
 	}
 }
 
-// transferPatience is how long a leader may refuse entries because of a
-// transfer of leadership. hashicorp/raft#696: it can be for ever; then the node
-// stops, and the others elect.
+// transferPatience is the minimum time for which a leader may refuse entries because of a
+// transfer. A transfer can hang permanently (hashicorp/raft#696). The node then stops, so that
+// the others elect a leader.
 const (
 	transferPatience = 10 * time.Second
-	// transferPause is the longest time between two refusals that counts as
-	// one of refusals: in a longer one, in which nobody asked for anything, the
-	// transfer may have ended.
+	// transferPause is the longest gap between two refusals that counts toward that time. The
+	// transfer may have ended during a longer one.
 	transferPause = transferPatience / 2
 )
 
@@ -114,8 +111,8 @@ func (p *proposer) watchTransfer() {
 	}
 }
 
-// note notes a refusal, and returns how long there have been nothing but
-// refusals, without the pauses.
+// note records a refusal, and returns how long Raft has refused all entries, excluding long
+// gaps.
 func (r *refusals) note(now time.Duration) time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()

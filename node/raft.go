@@ -13,8 +13,7 @@ import (
 	"example.com/tenure/node/internal/storage"
 )
 
-// raftConfig returns the settings of hashicorp/raft; docs/design/raft.md says why each
-// is what it is.
+// raftConfig returns the settings of hashicorp/raft, which docs/design/raft.md explains.
 func (n *Node) raftConfig() *raft.Config {
 	c := raft.DefaultConfig()
 	c.LocalID = n.identity().serverID()
@@ -87,8 +86,8 @@ func (n *Node) participate(ctx context.Context) error {
 // about to be sent to the followers and to be applied, of up to 128 KiB each.
 const cachedEntries = 32
 
-// newRaft starts Raft over the stores, which it would otherwise ask for every
-// entry that it has just stored: once for each follower and once to apply it.
+// newRaft starts Raft with a log cache. Without it, Raft would read each new entry from the
+// disk once per follower, and again to apply it.
 func (n *Node) newRaft(config *raft.Config, stores storage.Stores) (*raft.Raft, error) {
 	log, err := raft.NewLogCache(cachedEntries, stores.Log)
 	if err != nil {
@@ -97,8 +96,8 @@ func (n *Node) newRaft(config *raft.Config, stores storage.Stores) (*raft.Raft, 
 	return raft.NewRaft(config, replica{n}, log, stores.Stable, stores.Snapshots, n.transport)
 }
 
-// shutLate ends a start of Raft that failed, or that nobody waits for any more:
-// the closed storage ends one that is still under way.
+// shutLate cleans up after a failed or abandoned start of Raft. Closing the storage ends a
+// start that is still in progress.
 func shutLate(t *port.Transport, started <-chan error, r **raft.Raft) {
 	if started != nil {
 		<-started
@@ -145,8 +144,8 @@ func completeBootstrap(stores storage.Stores, first raft.Configuration) error {
 	return stores.Log.StoreLog(&raft.Log{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(first)})
 }
 
-// takePart is participate for a node that runs already: it waits for what the process
-// lacks, and stops if it can't.
+// takePart calls participate on a running node. It retries during a shortage of resources, and
+// stops the node after any other error.
 func (n *Node) takePart() error {
 	for {
 		before := n.guard.Shortages() // Raft's errors don't say what was missing

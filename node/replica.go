@@ -11,7 +11,7 @@ import (
 	"example.com/tenure/internal/machine"
 )
 
-// A replica is the node's machine as Raft drives it.
+// A replica adapts the node's machine to [raft.FSM].
 type replica struct{ node *Node }
 
 var (
@@ -30,8 +30,8 @@ func (r replica) Apply(entry *raft.Log) any {
 	return nil
 }
 
-// StoreConfiguration implements [raft.ConfigurationStore]. It is told of every
-// configuration that was committed, in order, also of those of before a restart.
+// StoreConfiguration implements [raft.ConfigurationStore]. Raft calls it for every committed
+// configuration in order, including those that it replays after a restart.
 func (r replica) StoreConfiguration(index uint64, _ raft.Configuration) {
 	r.node.machine.Pass(index)
 }
@@ -56,7 +56,7 @@ func (r replica) Snapshot() (raft.FSMSnapshot, error) {
 
 type snapshot struct{ state *fsm.Snapshot }
 
-// Persist writes the snapshot while applies go on.
+// Persist writes the snapshot while entries continue to be applied.
 func (s *snapshot) Persist(sink raft.SnapshotSink) error {
 	if _, err := s.state.WriteTo(sink); err != nil {
 		if also := sink.Cancel(); also != nil {
@@ -67,5 +67,5 @@ func (s *snapshot) Persist(sink raft.SnapshotSink) error {
 	return sink.Close()
 }
 
-// Release lets the pages go.
+// Release frees the snapshot's pages.
 func (s *snapshot) Release() { s.state.Release() }

@@ -12,15 +12,15 @@ import (
 	"example.com/tenure/internal/wire"
 )
 
-// Transfer hands leadership to the voter with that id, or to any if id is
-// empty. It blocks until the node that led knows that this voter leads, or ctx
-// ends. A voter that is down or lacks entries is waited for, 3 s at most, or one election
-// timeout if that is longer. If another one leads instead, the error is an [*tenure.UnavailableError] that names it. If the
-// voter leads already, it is enough that a log entry confirms it.
+// Transfer moves the leadership to the voter with the given ID, or to any other voter if id is
+// empty. It blocks until the previous leader knows that this voter leads, or ctx is cancelled.
+// It waits for a voter that is down or lagging for 3 s, or for one election timeout if that is
+// longer. If another node wins, the error is an [*tenure.UnavailableError] that names it. If
+// the voter already leads, Transfer only confirms that with a log entry.
 func (n *Node) Transfer(ctx context.Context, id string) error { return n.transfer(ctx, id, 1) }
 
-// transfer judges only what a log entry confirmed: a deposed leader that has not
-// noticed would call itself the leader, and may have old members.
+// transfer first commits a log entry, because a deposed leader may still believe that it leads,
+// and may have an outdated configuration.
 func (n *Node) transfer(ctx context.Context, id string, hops int) error {
 	return n.atLeader(ctx, hops, wire.OpTransfer, id, nil, func(ctx context.Context, r *raft.Raft) error {
 		asked := time.Now()
@@ -46,9 +46,9 @@ func (n *Node) transfer(ctx context.Context, id string, hops int) error {
 	})
 }
 
-// awaitHeir waits until the voter with that id, or any other if it is empty, has shown
-// since a moment that it is there and lacks no entry. Raft would begin a transfer to one
-// that is gone, too, and the second of them would never end: hashicorp/raft#696.
+// awaitHeir waits until the given voter, or any other if id is empty, has confirmed all
+// committed entries after since. Raft would also start a transfer to an unreachable voter, and
+// a second such transfer never ends (hashicorp/raft#696).
 func (n *Node) awaitHeir(ctx context.Context, c raft.Configuration, id string, since time.Time) (raft.Server, error) {
 	ctx, cancel := context.WithTimeout(ctx, max(heirPatience, n.timeouts().Election))
 	defer cancel()
@@ -67,11 +67,11 @@ func (n *Node) awaitHeir(ctx context.Context, c raft.Configuration, id string, s
 	}
 }
 
-// heirPatience is less than commands wait by default, so that they hear the reason.
+// heirPatience is shorter than the CLI's default timeout, so that the operator sees the cause.
 const heirPatience = 3 * time.Second
 
-// heir returns the voter with that id, or if it is empty the one of all others that was
-// the last to show that it lacks no entry, and when it did.
+// heir returns the given voter, and when it last confirmed all committed entries. If id is
+// empty, it returns the other voter that did so most recently.
 func (n *Node) heir(c raft.Configuration, id string) (heir raft.Server, current time.Time) {
 	for _, s := range c.Servers {
 		of, _ := splitServerID(s.ID)
@@ -87,10 +87,9 @@ func (n *Node) heir(c raft.Configuration, id string) (heir raft.Server, current 
 // the other node one to catch up and one to be elected.
 const transferTimeouts = 3
 
-// awaitTransfer waits for a transfer to the node with that id, or to any if it is
-// empty, by who leads, not by its future: Raft never answers that if its main
-// loop stands in a broken disk, whoever waits for it is left behind, and it calls
-// any loss of leadership a success.
+// awaitTransfer waits until the given node leads, or any other if want is empty. It does not
+// use Raft's future, which never resolves after a disk failure, and which reports any loss of
+// leadership as a success.
 func (n *Node) awaitTransfer(ctx context.Context, want string) error {
 	patience := transferTimeouts * n.timeouts().Election
 	ctx, cancel := context.WithTimeout(ctx, patience)

@@ -8,7 +8,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// A waiting is what the node waits for, for a person.
+// A waiting describes to the operator why the node cannot serve yet.
 type waiting struct {
 	mu     sync.Mutex
 	text   string
@@ -26,8 +26,8 @@ func (w *waiting) set(format string, args ...any) {
 	}
 }
 
-// What a node waits for is logged once it has waited for a while, and then as it
-// changes, but not more often than so.
+// The reason is first logged after waitingPatience. Changes are logged at most once per
+// waitingEvery.
 const (
 	waitingPatience = 2 * time.Second
 	waitingEvery    = 10 * time.Second

@@ -9,15 +9,13 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// A backlog has the entries of a leader that are on their way to its disk while
-// they are on their way to its followers. To Raft they are stored.
+// A backlog holds a leader's entries while they are written to its disk and sent to its
+// followers in parallel. Raft considers them stored.
 //
-// Raft writes its own log first and sends then; so a commit would wait for two
-// disks, one after the other. What makes it safe to answer Raft at once is that
-// nothing is committed by the leader alone: with two or more voters it takes the
-// answer of another one, and the transport holds each answer back until the
-// leader's own disk has what it is about (see [Guarded.AwaitStored]). docs/design/raft.md
-// has the argument, and what is therefore never put here.
+// Raft writes its own log before it sends, so a commit would wait for two disks in sequence.
+// Returning early is safe because a leader with other voters needs a follower's response to
+// commit. The transport delays each response until the leader's disk has the same entries (see
+// [Guarded.AwaitStored]). docs/design/raft.md has the argument and the exceptions.
 type backlog struct {
 	log guardedLog
 
@@ -25,7 +23,7 @@ type backlog struct {
 	entries []*raft.Log // in order, without holes
 	writing bool
 	failed  error
-	changed chan struct{} // closed when some were written or one can't be
+	changed chan struct{} // closed after each write, successful or not
 }
 
 // add takes entries that follow the last ones.
@@ -39,7 +37,7 @@ func (b *backlog) add(entries []*raft.Log) {
 	}
 }
 
-// write writes what there is, as long as there is any.
+// write stores entries until the backlog is empty or a write fails.
 func (b *backlog) write() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -97,12 +95,11 @@ func (b *backlog) await(index uint64, over <-chan time.Time) error {
 	}
 }
 
-// drain blocks until all that is there now is on the disk.
+// drain blocks until the current entries are on the disk.
 func (b *backlog) drain() error { return b.await(b.last(), nil) }
 
-// AwaitStored blocks until this node's own disk has the entries of its log up to
-// index. It returns an error if the disk can't store them, or takes so long that
-// somebody else should lead.
+// AwaitStored blocks until this node's disk has its log up to index. It returns an error if the
+// disk fails or stalls.
 func (g *Guarded) AwaitStored(index uint64) error {
 	timer := time.NewTimer(g.stallAfter())
 	defer timer.Stop()
@@ -112,9 +109,8 @@ func (g *Guarded) AwaitStored(index uint64) error {
 	return nil
 }
 
-// beside reports whether entries of Raft's may be written while they are sent. A
-// change of the members never is: it may leave a single voter, who commits alone
-// what came before.
+// beside reports whether entries may be written while they are sent. A configuration entry may
+// not, because it can leave a single voter, which commits all earlier entries alone.
 func (g *Guarded) beside(entries []*raft.Log) bool {
 	for _, entry := range entries {
 		if entry == nil || entry.Type == raft.LogConfiguration {

@@ -13,7 +13,7 @@ import (
 	"example.com/tenure/internal/osfile"
 )
 
-// What a data folder holds.
+// These are the contents of a data directory.
 const (
 	formatName    = "FORMAT"   // what the folder is, for people and for Open
 	lockName      = "lock"     // taken by the process that uses the folder
@@ -31,19 +31,19 @@ const (
 // StagingName is the subdirectory from which [InstallStaged] takes a complete data directory.
 const StagingName = restoringName
 
-// Disk returns the storage in folder dir, which is made if it is not there: the
-// log in files of its own, which take one sync a write, the stable values in
-// raft-boltdb, and the snapshots in a file each.
+// Disk returns the storage in the directory dir, which is created if necessary. The log is in
+// segment files and takes one sync per write. The stable values are in raft-boltdb, and each
+// snapshot is one file.
 //
-// Opening reads the votes and the log. It refuses a folder in which anything is
-// damaged or missing, one of another format, and after a second one that
-// another process uses; it never starts afresh over data.
+// Open reads the votes and the log. It refuses a directory that is damaged, incomplete or of
+// another format. It waits one second for a directory that another process uses. It never
+// reinitializes a directory that has data.
 func Disk(dir string) Storage { return disk{dir} }
 
 type disk struct{ dir string }
 
-// CheckThere refuses a folder that holds no node's data, and changes nothing: opening it
-// would make some.
+// CheckThere returns an error if the directory has no node data. Unlike Open, it creates
+// nothing.
 func CheckThere(data Storage) error {
 	if d, ok := data.(disk); ok {
 		if _, err := os.Stat(filepath.Join(d.dir, formatName)); err != nil {
@@ -101,8 +101,8 @@ func (d disk) openLocked() (Stores, error) {
 	}, nil
 }
 
-// ensure makes what a new folder holds. The votes get their name last, when all
-// is complete and on disk, so that whatever is missing beside them was lost.
+// ensure initializes a new directory. The votes file is renamed into place last, so its
+// presence shows that any missing file was lost.
 func (d disk) ensure() error {
 	if err := d.checkNoFormat1(); err != nil {
 		return err
@@ -124,15 +124,14 @@ func (d disk) ensure() error {
 	return d.make(path)
 }
 
-// sync brings to the disk what a process wrote that was killed before it could. It
-// is read as if it was there, and Raft acknowledges an entry or a vote that it has
-// without another write: a power cut would take it back. And after a sync that failed
-// Linux keeps in memory what it could not write, and calls it written; so all is read
-// from the disk afterwards.
+// sync makes the writes of a killed process durable. Raft acknowledges an entry or a vote that
+// it reads without writing it again, so a power cut could otherwise undo it. After a failed
+// sync, Linux also caches unwritten pages as clean. sync therefore evicts the files from the
+// page cache.
 func (d disk) sync() error {
 	sync := func(path string, entry fs.DirEntry, err error) error {
 		if errors.Is(err, fs.ErrNotExist) {
-			return nil // which whoever opens it reports
+			return nil // opening the file reports this
 		}
 		if err != nil {
 			return fmt.Errorf("%s: stat failed: %w", path, err)
@@ -159,8 +158,8 @@ func (d disk) sync() error {
 	return SyncFolder(d.dir)
 }
 
-// checkUnused refuses to make new votes beside what was stored under old ones.
-// An interrupted start leaves the log's first file without an entry.
+// checkUnused refuses to create a votes file next to existing entries or snapshots. An
+// interrupted first start leaves only an empty first segment.
 func (d disk) checkUnused(votes string) error {
 	used := func(what string) error {
 		return &DamageError{Name: votes, What: "it is not there, but " + what}
@@ -185,7 +184,7 @@ func (d disk) checkUnused(votes string) error {
 	return nil
 }
 
-// make makes the content of a new folder.
+// make creates the contents of a new directory.
 func (d disk) make(votes string) error {
 	log := filepath.Join(d.dir, logName)
 	if err := os.RemoveAll(log); err != nil { // of an interrupted start
@@ -222,9 +221,9 @@ func (d disk) make(votes string) error {
 	return SyncFolder(d.dir)
 }
 
-// Fill makes a data folder of what write stores, if nothing is in it yet. The folder
-// may be the mount of a volume, so only what is in it changes. If it is broken off,
-// no node starts with what it left, and it can be called again.
+// Fill initializes an empty data directory with the data that write stores. It changes only the
+// contents, because the directory may be a mount point. After an interruption, no node starts
+// from the directory, and Fill can be called again.
 func Fill(dir string, write func(Storage) error) error {
 	if err := makeFolder(dir); err != nil {
 		return err
@@ -263,14 +262,15 @@ func InstallStaged(dir string) error {
 	return nil
 }
 
-// parts are what makes a data folder together with the votes.
+// parts are the contents of a data directory other than the votes.
 var parts = []string{formatName, logName, snapshotsName}
 
-// halfFilled says that Fill was broken off, which moves the votes last.
+// halfFilled reports whether Fill was interrupted before it moved the votes, which is its last
+// step.
 func (d disk) halfFilled() bool { return Initialized(filepath.Join(d.dir, restoringName)) }
 
-// vacate removes what a Fill left that was broken off, and refuses a folder with
-// anything else in it.
+// vacate removes the remains of an interrupted Fill, and refuses a directory with other
+// contents.
 func (d disk) vacate() error {
 	inside, err := os.ReadDir(d.dir)
 	if err != nil {
@@ -291,14 +291,14 @@ func (d disk) vacate() error {
 	return nil
 }
 
-// lockWait is how long an opening waits for the process before it to end.
+// lockWait is how long Open waits for the previous process to exit.
 const lockWait = time.Second
 
 func errInUse(path string) error {
 	return fmt.Errorf("%s: in use by another process: stop it, or choose another data directory", path)
 }
 
-// makeFolder makes the data folder, and those above it, on disk.
+// makeFolder durably creates a directory and its parents.
 func makeFolder(dir string) error {
 	if info, err := os.Stat(dir); err == nil && info.IsDir() {
 		return nil
@@ -315,10 +315,10 @@ func makeFolder(dir string) error {
 	return SyncFolder(above)
 }
 
-// SyncFolder brings the names in a folder to the disk.
+// SyncFolder makes a directory's entries durable.
 func SyncFolder(dir string) error { return osfile.SyncDir(dir) }
 
-// writeSynced makes a file with that content, on the disk but for its name.
+// writeSynced creates a file and syncs its content. The caller syncs the directory.
 func writeSynced(path string, content []byte) error {
 	file, err := os.OpenFile(path, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
 	if err != nil {

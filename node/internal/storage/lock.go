@@ -11,9 +11,8 @@ import (
 // lockPause is how long lockFolder waits between two tries.
 const lockPause = 20 * time.Millisecond
 
-// lockFolder keeps every other process, and every other opening in this one,
-// out of a data folder until the lock is closed. The system drops the lock of a
-// process that ends, however it ends.
+// lockFolder takes an exclusive lock on a data directory, which also excludes this process.
+// Closing the lock or any exit of the process releases it.
 func lockFolder(dir string) (io.Closer, error) {
 	path := filepath.Join(dir, lockName)
 	file, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR, 0o600)

@@ -16,24 +16,21 @@ import (
 	"example.com/tenure/internal/osfile"
 )
 
-// logFiles is Raft's log in numbered files, segments, each of which has its size
-// and is full of zeros before anything is written to it. Records, of entries and
-// of their deletion, follow each other in them and are never changed, so that a
-// write is one call and one sync.
+// logFiles stores Raft's log in numbered segment files, which are preallocated with zeros.
+// Records of entries and deletions are appended and never changed, so a write takes one system
+// call and one sync.
 //
-// After each sync the head of the segment is told how far it reached, which gets
-// to the disk with the next one, or when the log is closed. So what a crash may
-// leave is known: everything up to there can be read, and of the write after it
-// there are any sectors, in any order, and the others are zeros still. What can't
-// be read is damaged if it lies before, or if none of its sectors is missing; else
-// it is a write that was interrupted and that nobody was told of, and it is wiped
-// away. Only a loss of whole sectors from the very last write before a crash looks
-// the same.
+// After each sync, the segment's header is updated with the synced length. That update becomes
+// durable with the next sync, or at Close. After a crash, everything up to that length is
+// readable, and each sector of the following write is either complete or zero. An unreadable
+// record is damage if it lies before that length, or if none of its sectors is missing.
+// Otherwise it is an interrupted write that was never acknowledged, and it is erased. Only a
+// loss of whole sectors from the last write before a crash looks the same.
 type logFiles struct {
 	folder string
 	sync   func(*os.File) error
 
-	writing sync.Mutex // one at a time; what follows is the writer's
+	writing sync.Mutex // serializes writes, and guards the following fields
 	at      int        // end of the newest segment's records
 	buf     []byte
 	failed  error // of the first write that failed: nothing is written after it
@@ -53,8 +50,8 @@ const (
 	segmentSize  = 8 << 20
 	maxFileBytes = 1 << 30 // of a file that is read whole; a segment grows only to hold one append
 
-	// The first sector of a segment is its head: what it is, and at headReach how
-	// far it was synced and whether there is another segment.
+	// The first sector of a segment is its header, which identifies it. At headReach it has the
+	// synced length, and whether another segment follows.
 	segmentHead = sector
 	headReach   = 64
 
@@ -87,8 +84,8 @@ func openLog(folder string) (_ *logFiles, err error) {
 	if len(numbers) == 0 {
 		return nil, &DamageError{Name: folder, What: "its files are missing"}
 	}
-	// Deletions go from the oldest on, but their order on the disk is not known.
-	// If anything is missing that was needed, the log has a gap to the snapshot.
+	// Segments are deleted oldest first, but a crash can reorder the deletions. If a needed
+	// segment is missing, there is a gap between the snapshot and the log.
 	oldest := len(numbers) - 1
 	for oldest > 0 && numbers[oldest-1] == numbers[oldest]-1 {
 		oldest--
@@ -166,8 +163,8 @@ func (l *logFiles) load(number uint64) (ended bool, err error) {
 	return false, nil
 }
 
-// endOfWrite returns where something ends that was written at a byte of a segment
-// and can't be read, and whether all of its sectors are there.
+// endOfWrite returns the end of the unreadable data at an offset, and whether all of its
+// sectors are present.
 func endOfWrite(b []byte, at int) (end int, whole bool) {
 	end = at + len(trimZeros(b[at:]))
 	if size, ok := recordSize(b, at); ok {
@@ -193,7 +190,7 @@ func trimZeros(b []byte) []byte {
 	return bytes.TrimRight(b, "\x00")
 }
 
-// replay repeats what a record says.
+// replay applies a record.
 func (l *logFiles) replay(body []byte, at place) error {
 	switch {
 	case body[0] == recordEntry:
@@ -227,7 +224,7 @@ func (l *logFiles) add(index uint64, at place) {
 	l.places = append(l.places, at)
 }
 
-// forget lets entries go, at either end of the log.
+// forget drops entries at either end of the log.
 func (l *logFiles) forget(from, to uint64) {
 	last := l.last()
 	if last == 0 || from > last || to < l.first {
@@ -344,7 +341,7 @@ func (l *logFiles) DeleteRange(from, to uint64) error {
 	return nil
 }
 
-// Close closes the log, whose end is known on the disk from then on.
+// Close makes the log's length durable and closes it.
 func (l *logFiles) Close() error {
 	l.writing.Lock()
 	defer l.writing.Unlock()
@@ -402,8 +399,8 @@ func (l *logFiles) write(sync bool) (err error) {
 	return l.reach(false)
 }
 
-// reach tells the newest segment's head that everything so far is synced, and
-// whether there is another segment.
+// reach records in the newest segment's header that all records are synced, and whether another
+// segment follows.
 func (l *logFiles) reach(ended bool) error {
 	newest := l.newest()
 	_, err := newest.file.WriteAt(encodeReach(newest.number, l.at, ended), headReach)
@@ -420,7 +417,7 @@ func (l *logFiles) syncReach(ended bool) error {
 	return errors.Join(l.reach(ended), l.sync(file))
 }
 
-// makeRoom begins a new segment if so many bytes don't fit into the newest.
+// makeRoom starts a new segment if the given bytes do not fit into the newest one.
 func (l *logFiles) makeRoom(size int) error {
 	if l.failed != nil {
 		return l.failed
@@ -431,7 +428,7 @@ func (l *logFiles) makeRoom(size int) error {
 	}
 	room := max(segmentSize, segmentHead+size)
 	next, err := makeSegment(l.folder, newest.number+1, room)
-	for isLackOfFiles(err) { // which is no fault of the disk, and may be the embedder's
+	for isLackOfFiles(err) { // the disk is healthy, and the embedding program may be the cause
 		time.Sleep(awaitFile)
 		next, err = makeSegment(l.folder, newest.number+1, room)
 	}
@@ -448,7 +445,7 @@ func (l *logFiles) makeRoom(size int) error {
 	return nil
 }
 
-// awaitFile is between two attempts of a write to get a file descriptor.
+// awaitFile is the pause between two attempts to get a file descriptor.
 const awaitFile = 20 * time.Millisecond
 
 func isLackOfFiles(err error) bool {

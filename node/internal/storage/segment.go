@@ -25,8 +25,7 @@ type segment struct {
 	size   int
 }
 
-// makeSegment makes an empty segment. It is on the disk with its name when it
-// returns.
+// makeSegment durably creates an empty segment.
 func makeSegment(folder string, number uint64, size int) (*segment, error) {
 	path := segmentPath(folder, number)
 	file, err := os.OpenFile(path, os.O_CREATE|os.O_TRUNC|os.O_RDWR, 0o600)
@@ -107,10 +106,10 @@ func hasRecords(path string) bool {
 	return err != nil || slices.ContainsFunc(b[min(len(b), segmentHead):], func(c byte) bool { return c != 0 })
 }
 
-// recordEnd returns where a record ends that begins at a byte.
+// recordEnd returns the end of the record at an offset.
 func recordEnd(at, size int) int { return (at + recordHead + size + 8) / 8 * 8 }
 
-// sumRecord sums a record's length, its place and its body.
+// sumRecord returns the checksum of a record's length, position and body.
 func sumRecord(b []byte, number uint64, at int) uint32 {
 	var place [16]byte
 	binary.BigEndian.PutUint64(place[:], number)

@@ -15,12 +15,11 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// snapshotTemp is how the name of an unfinished snapshot ends.
+// snapshotTemp is the file name suffix of an unfinished snapshot.
 const snapshotTemp = ".tmp"
 
-// snapshotFiles keeps each snapshot in a file, whose name says term, index and
-// how many there were before. What else it is stands in the seal with which the
-// guard begins it.
+// snapshotFiles keeps each snapshot in a file whose name has its term, index and sequence
+// number. The other metadata is in the seal that the guard writes at its start.
 //
 // Unlike hashicorp/raft's own store it does not read a whole snapshot to open
 // it, and syncs one while it is written: a large snapshot on a slow disk takes
@@ -65,8 +64,8 @@ func (s snapshotFiles) Create(_ raft.SnapshotVersion, index, term uint64, _ raft
 	return &snapshotFile{File: file, store: s, id: id}, nil
 }
 
-// List implements raft.SnapshotStore: the newest first. Of one whose seal can't
-// be read it returns what its name tells.
+// List implements raft.SnapshotStore, and returns the newest snapshot first. If a seal is
+// unreadable, the metadata comes from the file name.
 func (s snapshotFiles) List() ([]*raft.SnapshotMeta, error) {
 	names, err := snapshotNames(s.folder)
 	if err != nil {
@@ -144,8 +143,8 @@ func (f *snapshotFile) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// Close implements raft.SnapshotSink: the snapshot gets its name, and older ones
-// are removed. One that finds no room leaves nothing in the way of the next.
+// Close implements raft.SnapshotSink. It renames the snapshot into place and removes older
+// ones. A snapshot that does not fit on the disk is removed.
 func (f *snapshotFile) Close() error {
 	err := errors.Join(f.Sync(), f.File.Close())
 	if err == nil {
@@ -171,7 +170,7 @@ func (f *snapshotFile) Close() error {
 
 func (f *snapshotFile) Cancel() error { return errors.Join(f.File.Close(), os.Remove(f.Name())) }
 
-// A snapshotName is what the name of a snapshot tells.
+// A snapshotName is the parsed file name of a snapshot.
 type snapshotName struct {
 	id                  string
 	term, index, number uint64

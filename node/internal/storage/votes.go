@@ -26,8 +26,8 @@ type votes struct {
 	torn atomic.Bool
 }
 
-// makeVotes makes the file. It has stable values from the beginning, though
-// none, so that a file without them is known to have lost them.
+// makeVotes creates the file with an empty set of stable values, so that a missing set
+// indicates damage.
 func makeVotes(path string) error {
 	v, err := openBolt(path)
 	if err != nil {
@@ -36,12 +36,11 @@ func makeVotes(path string) error {
 	return errors.Join(v.Set(keyValues, encodeValues(nil)), v.Close())
 }
 
-// openVotes opens the file if it is as bolt left it.
+// openVotes opens the file unless it is damaged.
 //
-// Bolt would take a damaged file for an older one: it passes over a meta page
-// that it can't read, and a flipped bit in a page can lead it to what is left of
-// a value that was replaced. Then the newest vote was never cast. So the newest
-// value is read without bolt first, which has to find the same.
+// Bolt can mistake a damaged file for an older state. It skips an unreadable meta page, and a
+// flipped bit can lead it to a replaced value. Either would undo the newest vote. The newest
+// value is therefore first read without bolt, and both readings must agree.
 func openVotes(path string) (*votes, error) {
 	b, err := osfile.ReadFile(path, maxFileBytes)
 	if err != nil {
@@ -223,13 +222,13 @@ func parseBolt(b []byte) (boltFile, []byte, error) {
 	return f, newer, nil
 }
 
-// A boltFile is a file with so many pages in use.
+// A boltFile is the content of a bolt file, with the size and number of its pages.
 type boltFile struct {
 	bytes           []byte
 	pageSize, pages uint64
 }
 
-// page returns a page with those that it goes on over.
+// page returns a page together with its overflow pages.
 func (f boltFile) page(id uint64) ([]byte, error) {
 	if id < 2 || id >= f.pages {
 		return nil, fmt.Errorf("it refers to page %d of %d", id, f.pages)
@@ -242,7 +241,7 @@ func (f boltFile) page(id uint64) ([]byte, error) {
 	return b[:(more+1)*f.pageSize], nil
 }
 
-// checkFree checks the list of free pages, over which bolt would run for ever.
+// checkFree checks the free list, because bolt can loop indefinitely on a damaged one.
 func (f boltFile) checkFree(id uint64) error {
 	page, err := f.page(id)
 	if err != nil {
