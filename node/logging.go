@@ -3,10 +3,13 @@ package node
 import (
 	"context"
 	"fmt"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+
+	"example.com/tenure/internal/wire"
 )
 
 // The node logs a lasting condition when it begins, at growing intervals, and when it ends.
@@ -77,6 +80,22 @@ var absences = map[string]bool{
 	"unable to get address for server, using fallback address": true,
 }
 
+// isRoutine matches the warnings that a healthy first election or join can cause. The node
+// has its own warning for a leader that stays missing.
+func isRoutine(msg string, args []any) bool {
+	switch msg {
+	case "failed to get previous log", "appendEntries rejected, sending older logs", "no known peers, aborting election",
+		"not part of stable configuration, aborting election", "Election timeout reached, restarting election", "duplicate requestVote from":
+		return true
+	case "heartbeat timeout reached, starting election":
+		return len(args) > 1 && fmt.Sprint(args[1]) == "" // there was no leader before
+	case "refused a connection":
+		refused, ok := args[len(args)-1].(*wire.Refused)
+		return ok && refused.Code == wire.CodeNotMember
+	}
+	return strings.HasPrefix(msg, "rejecting vote request") || strings.HasPrefix(msg, "rejecting pre-vote request")
+}
+
 func (l raftLog) Info(msg string, args ...any) { l.say(hclog.Info, msg, args) }
 
 func (l raftLog) Warn(msg string, args ...any) { l.say(hclog.Warn, msg, args) }
@@ -86,6 +105,9 @@ func (l raftLog) Error(msg string, args ...any) { l.say(hclog.Error, msg, args) 
 func (l raftLog) say(level hclog.Level, msg string, args []any) {
 	if l.ctx.Err() != nil && level == hclog.Error || absences[msg] {
 		level = hclog.Debug
+	}
+	if level == hclog.Warn && isRoutine(msg, args) {
+		level = hclog.Info
 	}
 	if level > hclog.Debug {
 		withheld, tell := l.repeats.next(msg, time.Now())

@@ -29,7 +29,7 @@ func (w *waiting) set(format string, args ...any) {
 // The reason is first logged after waitingPatience. Changes are logged at most once per
 // waitingEvery.
 const (
-	waitingPatience = 2 * time.Second
+	waitingPatience = 5 * time.Second
 	waitingEvery    = 10 * time.Second
 )
 

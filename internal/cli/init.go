@@ -19,9 +19,10 @@ const initTimeout = 30 * time.Second
 
 var initVerb = verb{
 	name:    "init",
-	summary: "create a cluster from nodes started with --bootstrap manual",
+	summary: "create a cluster from replicas with seeds, or with --bootstrap manual",
 	help: `
-Run init once, against any node in --peers, when all of those nodes are running.
+Run init once: against any replica with --seeds, or against any node in --peers
+when all of those nodes are running.
 If the cluster already exists, init changes nothing and exits with code 0.
 
 Never run init automatically at startup: nodes that start without their volumes
@@ -79,11 +80,6 @@ func (c *call) bootstrapFlags(cfg *node.Config) {
 			return invalid("bootstrap", strconv.Quote(text), "auto or manual")
 		}
 		cfg.ManualBootstrap = mode == "manual"
-		return nil
-	})
-	c.text(flagRow{name: "abandoned-restore", value: "CLUSTER",
-		usage: "start although this restored cluster superseded the node; its nodes and holders must have stopped permanently"}, func(text string) error {
-		cfg.AbandonedRestore = strings.TrimSpace(text)
 		return nil
 	})
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"math"
 	"net"
 	"net/http"
 	"net/http/pprof"
@@ -17,10 +16,9 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"example.com/tenure"
 	"example.com/tenure/auth"
-	"example.com/tenure/internal/history"
 	"example.com/tenure/internal/input"
+	"example.com/tenure/internal/launch"
 	"example.com/tenure/internal/logqueue"
 	"example.com/tenure/internal/settings"
 	"example.com/tenure/node"
@@ -68,28 +66,12 @@ func prepareServe(c *call) action {
 	join := c.list(flagRow{name: "join", value: "HOST:PORT,...", usage: "members of an existing cluster to join"})
 	c.bootstrapFlags(cfg)
 	nonvoter := c.toggle("nonvoter", "join as a nonvoter")
-	largest := c.duration("largest-ttl", "largest TTL of a new cluster; raise it later with 'tenure cluster'", tenure.DefaultLargestTTL, func(ttl time.Duration) error {
-		return tenure.ValidateTTL(ttl, tenure.MaxTTL)
-	})
-	election := c.duration("election-timeout", "time without a leader before an election starts, identical on every node", node.DefaultElectionTimeout, func(d time.Duration) error {
-		if d < node.MinElectionTimeout || d > node.MaxElectionTimeout {
-			return invalid("election-timeout", d.String(), fmt.Sprintf("from %v to %v", node.MinElectionTimeout, node.MaxElectionTimeout))
-		}
-		return nil
-	})
-	historyMiB := c.count("history-mib", fmt.Sprintf("disk space for key history in MiB; 0 disables it (default %d)", history.DefaultBytes>>20), history.DefaultBytes>>20, 0, 1<<14)
-	hosts := c.list(flagRow{name: "http-host", value: "NAME,...", usage: "additional Host headers to accept from a reverse proxy on this machine"})
+	for _, f := range launch.Flags(cfg) {
+		c.add(flagRow{name: f.Name, value: f.Value, usage: f.Usage}, f.Set)
+	}
 	secure := c.serverTLS()
-	proxied := c.toggle("proxied", "nodes are behind proxies: do not treat a refused connection as a dead leader")
 	insecure := c.toggle(beyondLoopback, "listen in plain text on any address; anyone who connects has every right")
 	verbose := c.toggle("verbose", "log at debug level")
-	disk := c.duration("disk-timeout", "stop the node if a disk operation takes longer; 0 is no limit", 0, func(d time.Duration) error {
-		if d != 0 && d < node.MinDiskTimeout {
-			return invalid("disk-timeout", d.String(), fmt.Sprintf("0, or at least %v", node.MinDiskTimeout))
-		}
-		return nil
-	})
-	maxKeys := c.count("max-keys", "key quota; -1 disables it (default derived from the memory limit)", 0, -1, math.MaxInt32)
 	c.afterwards(func() error {
 		badScheme := cmp.Or(c.checkScheme("--listen", *listen, secure), c.checkScheme("--advertise", *advertise, secure),
 			c.checkScheme("--peers", peers.String(), secure), c.checkScheme("--join", join.String(), secure))
@@ -112,17 +94,12 @@ func prepareServe(c *call) action {
 	})
 	return func(ctx context.Context) error {
 		cfg.ID, cfg.Dir, cfg.Listen, cfg.Advertise = *id, *data, *listen, *advertise
-		cfg.Nonvoter, cfg.LargestTTL = *nonvoter, *largest
-		cfg.ElectionTimeout, cfg.Proxied = *election, *proxied
-		cfg.HistoryBytes, cfg.HTTPHosts, cfg.Debug = cmp.Or(int64(*historyMiB)<<20, -1), *hosts, profiles()
-		cfg.DiskTimeout, cfg.MaxKeys = *disk, *maxKeys
+		cfg.Nonvoter = *nonvoter
+		cfg.Debug = profiles()
 		cfg.TLS = orNil(secure)
 		log := logqueue.New(c.logger(hclog.Info, *verbose)) // a full pipe must not keep it from stopping
 		defer log.Flush(time.Second)
 		cfg.Logger = log
-		if listed := settings.OtherCase(cfg.ID, cfg.Peers); listed != "" {
-			log.Warn("--id and an ID in --peers differ only in case, so they name different nodes", "id", cfg.ID, "listed", listed)
-		}
 		if files, ok := secure.Credentials.(*auth.FileSet); ok {
 			files.Warn = func(err error) { log.Warn("certificates", "error", err) }
 		}
@@ -145,7 +122,7 @@ func profiles() http.Handler {
 func serve(ctx context.Context, cfg node.Config) error {
 	ctx, stop := untilSignal(ctx)
 	defer stop()
-	n, err := node.Open(ctx, cfg)
+	n, err := launch.Serve.Open(ctx, cfg)
 	if err != nil {
 		return err
 	}

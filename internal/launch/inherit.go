@@ -1,0 +1,39 @@
+package launch
+
+import (
+	"context"
+	"sync"
+
+	"github.com/hashicorp/go-hclog"
+
+	"example.com/tenure/internal/owners"
+)
+
+// Inherit locks the owners file in dir, and releases in the background the leases of the
+// exited processes that it names. The lock proves that gates are gone, so the process that has
+// the gates must call it. It does nothing unless package lastwill is used.
+func Inherit(dir string, store owners.Releaser, log hclog.Logger) (stop func()) {
+	folder, err := owners.Open(dir)
+	if err != nil {
+		log.Warn("cannot prove that the previous process exited; its leases will expire", "error", err)
+	}
+	if folder == nil || len(folder.Dead()) == 0 {
+		return func() {}
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	var releasing sync.WaitGroup
+	releasing.Go(func() {
+		released, err := owners.Release(ctx, store, folder.Dead())
+		if err != nil {
+			return // the replica was closed, and the next process tries again
+		}
+		log.Info("released the previous process's leases", "leases", released)
+		if err := folder.Released(); err != nil {
+			log.Warn("cannot remove the previous process's owner records", "error", err)
+		}
+	})
+	return func() {
+		cancel()
+		releasing.Wait()
+	}
+}
