@@ -30,7 +30,8 @@ import (
 type Config struct {
 	// Addrs are the HOST:PORT of some nodes of the cluster, preferably all. An address
 	// may be a DNS name or a TCP load balancer for several nodes: the client
-	// reconnects when the node behind it cannot serve.
+	// reconnects when the node behind it cannot serve. With voter seats, any replica
+	// leads the client to the voters.
 	Addrs []string
 	// Network replaces TCP. Holders then have no lifeline; see holder.Config.
 	Network Network
@@ -112,11 +113,12 @@ func Dial(cfg Config) (*Client, error) {
 		cfg.Network = cfg.TLS.Secure(cfg.Network)
 	}
 	cfg.Clock = cmp.Or(cfg.Clock, tenure.MonotonicClock())
-	c := &Client{cfg: cfg, reads: rand.IntN(len(cfg.Addrs))}
+	c := &Client{cfg: cfg, reads: rand.IntN(1 << 16)}
 	c.life, c.end = context.WithCancel(context.Background())
 	c.conns = route.NewClientPool(cfg.Network, cfg.Addrs, cfg.Clock)
 	c.router = &route.Router{
 		Endpoint: c.endpoint,
+		Pool:     c.conns,
 		Clock:    cfg.Clock,
 		Largest:  func() time.Duration { return tenure.MaxTTL },
 		Done:     c.life.Done(),
@@ -126,7 +128,7 @@ func Dial(cfg Config) (*Client, error) {
 		c.router.Lifeline = &route.Lifeline{Store: c, Pool: c.conns, Addrs: c.known, TLS: cfg.TLS, Stopped: c.life.Done()}
 	}
 	c.store = c.router.Store()
-	owners.Cluster(func() []string { return cfg.Addrs })
+	owners.Cluster(c.conns.Addrs)
 	if cfg.Follow != "" {
 		c.copy.running.Go(c.follow)
 	}
@@ -180,12 +182,13 @@ func (c *Client) endpoint(ctx context.Context) (route.Endpoint, error) {
 	return attempt{route.Remote{Conn: conn, Flags: flags, Told: told}, c, addr}, nil
 }
 
-// known returns the configured addresses and the latest known leader's. It takes no lock.
+// known returns the nodes' addresses and the latest known leader's. It takes no lock.
 func (c *Client) known() []string {
-	if leader := c.leader.Load(); leader != nil && !slices.Contains(c.cfg.Addrs, *leader) {
-		return append(slices.Clip(c.cfg.Addrs), *leader)
+	addrs := c.conns.Addrs()
+	if leader := c.leader.Load(); leader != nil && !slices.Contains(addrs, *leader) {
+		return append(slices.Clip(addrs), *leader)
 	}
-	return c.cfg.Addrs
+	return addrs
 }
 
 // choose returns the address for the next attempt, and whether the node there
@@ -250,7 +253,10 @@ func (c *Client) moveOn(turn *int, addr string) {
 }
 
 // at returns the address whose turn it is.
-func (c *Client) at(turn int) string { return c.cfg.Addrs[turn%len(c.cfg.Addrs)] }
+func (c *Client) at(turn int) string {
+	addrs := c.conns.Addrs()
+	return addrs[turn%len(addrs)]
+}
 
 // told takes what a node says of its leader.
 func (c *Client) told(n *wire.NotLeader) {

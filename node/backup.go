@@ -9,7 +9,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"hash"
 	"io"
 	"net"
 	"slices"
@@ -22,17 +21,13 @@ import (
 	"example.com/tenure"
 	"example.com/tenure/auth"
 	"example.com/tenure/fsm"
+	"example.com/tenure/internal/backupfile"
 	"example.com/tenure/internal/wire"
 	"example.com/tenure/node/internal/migrate"
 	"example.com/tenure/node/internal/storage"
 )
 
-// A backup is one file:
-//
-//	backupMagic | header as JSON on one line | snapshot of the state | SHA-256 of all before
-//
-// It holds keys, owners and addresses, and no secret.
-const backupMagic = "tenure backup 1\n"
+const backupMagic = backupfile.Magic
 
 // A BackupInfo is the metadata of a backup.
 type BackupInfo struct {
@@ -184,33 +179,10 @@ func writeBackup(ctx context.Context, w io.Writer, info BackupInfo, state *fsm.S
 	if err != nil {
 		return info, err
 	}
-	out := &summed{w: w, sum: sha256.New(), ctx: ctx}
-	_, err = out.Write([]byte(backupMagic + string(header) + "\n"))
-	if err == nil {
-		_, err = state.WriteTo(out)
-	}
-	if err == nil {
-		_, err = w.Write(out.sum.Sum(nil))
-	}
-	if err != nil {
+	if err := backupfile.Write(ctx, w, header, state); err != nil {
 		return info, fmt.Errorf("writing the backup: %w", err)
 	}
 	return info, nil
-}
-
-// A summed writer sums what it writes, until ctx ends.
-type summed struct {
-	w   io.Writer
-	sum hash.Hash
-	ctx context.Context
-}
-
-func (s *summed) Write(p []byte) (int, error) {
-	if s.ctx.Err() != nil {
-		return 0, s.ctx.Err()
-	}
-	s.sum.Write(p)
-	return s.w.Write(p)
 }
 
 // InspectBackup verifies a whole backup and returns its metadata. It returns an error if the

@@ -61,7 +61,9 @@ func (n *Node) poll() (same, differ int, leaderDiffers bool) {
 	var asked sync.WaitGroup
 	var mu sync.Mutex // of the results
 	responded := make(map[raft.ServerID]bool)
-	for _, s := range n.latest().Servers {
+	members := n.latest()
+	n.figures.keepPeers(ids(members))
+	for _, s := range members.Servers {
 		id, _ := splitServerID(s.ID)
 		if id == n.cfg.ID {
 			continue
@@ -94,6 +96,10 @@ func (n *Node) compareWith(ctx context.Context, s raft.Server) (equal, known boo
 	id, _ := splitServerID(s.ID)
 	figures := n.figures.peer(id)
 	conn, peer, err := n.conns.Get(ctx, string(s.Address))
+	if err == nil && serverID(peer.NodeID, peer.Incarnation) != s.ID {
+		err = fmt.Errorf("node %s responds at that address, with another data directory", peer.NodeID)
+		n.conns.Rotate(string(s.Address), conn) // a name may lead to the member next time
+	}
 	if leader, _ := n.leader(); err != nil && leader == id {
 		figures.undialled.Add(1)
 	} else {
@@ -102,9 +108,6 @@ func (n *Node) compareWith(ctx context.Context, s raft.Server) (equal, known boo
 	if err != nil {
 		figures.answered(nil, err, 0)
 		return false, false, err
-	}
-	if peer.NodeID != id { // the name led to an IP address that another node has taken
-		n.conns.Rotate(string(s.Address), conn)
 	}
 	index, _ := n.machine.Checksum()
 	var theirs wire.State

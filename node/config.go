@@ -14,6 +14,7 @@ import (
 
 	"example.com/tenure"
 	"example.com/tenure/auth"
+	"example.com/tenure/internal/httpapi"
 	"example.com/tenure/internal/wire"
 )
 
@@ -108,6 +109,10 @@ type Config struct {
 	// Logger is where the node and Raft log; nil is nowhere. One that blocks
 	// loses lines, and stops nothing.
 	Logger hclog.Logger
+
+	// Keeper replaces Peers and Join in a cluster with voter seats. Its type is internal:
+	// packages embedded and service set it, and a program leaves it nil.
+	Keeper httpapi.Keeper
 }
 
 // A Peer is a node in the list that bootstraps a cluster.
@@ -118,6 +123,9 @@ type Peer struct {
 
 // addrs are the addresses of nodes that the config names.
 func (c *Config) addrs() []string {
+	if c.Keeper != nil {
+		return c.Keeper.Nodes()
+	}
 	if c.Join != "" {
 		return strings.Split(c.Join, ",")
 	}
@@ -205,7 +213,7 @@ func validateID(field, id string) error {
 
 func checkCluster(c Config) error {
 	switch {
-	case len(c.Peers) == 0 && c.Join == "":
+	case len(c.Peers) == 0 && c.Join == "" && c.Keeper == nil:
 		return &tenure.InvalidError{Field: "peers", Value: "none", Bound: "the list of all nodes that bootstrap the cluster, or join must name a member"}
 	case len(c.Peers) > 0 && c.Join != "":
 		return &tenure.InvalidError{Field: "join", Value: fmt.Sprintf("%q", c.Join), Bound: "omitted when peers are listed: a node either bootstraps a cluster or joins one"}

@@ -29,6 +29,8 @@ func (n *Node) httpHandler() http.Handler {
 	cfg.Caller, cfg.Audit, cfg.History = n.callerOf, n.journal.audit, n.journal.history
 	cfg.RestoreWait, cfg.Debug = n.restoreWait, n.cfg.Debug
 	cfg.Starvation = n.starvationStatus
+	cfg.Keeper = n.cfg.Keeper
+	cfg.LogEnd = backend{n}.logEnd
 	cfg.Hello = func() wire.Hello {
 		if !n.participates() {
 			return wire.Hello{}
@@ -80,5 +82,9 @@ func (b backend) Backup(ctx context.Context, w io.Writer) error {
 // WriteMetrics adds the process metrics. Node.WriteMetrics omits them, because an
 // embedder's registry has its own.
 func (b backend) WriteMetrics(w io.Writer) error {
-	return errors.Join(b.Node.WriteMetrics(w), writeProcessMetrics(w))
+	write := b.Node.WriteMetrics
+	if b.cfg.Keeper != nil {
+		write = b.cfg.Keeper.WriteMetrics
+	}
+	return errors.Join(write(w), writeProcessMetrics(w))
 }

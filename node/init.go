@@ -38,7 +38,11 @@ func (n *Node) Init(ctx context.Context) (InitResult, error) {
 	if id := n.identity().ClusterID; id != "" {
 		return InitResult{ClusterID: id}, nil
 	}
-	if n.membership.place() < 0 {
+	if n.cfg.Keeper != nil {
+		if err := n.membership.createAlone(); err != nil {
+			return InitResult{}, err
+		}
+	} else if n.membership.place() < 0 {
 		return InitResult{}, &tenure.InvalidError{Field: "node", Value: n.cfg.ID, Bound: "one of the listed peers, because other nodes can only join: " + n.membership.waiting.get()}
 	}
 	n.membership.inits.Add(1)
@@ -53,6 +57,9 @@ func (n *Node) Init(ctx context.Context) (InitResult, error) {
 var _ httpapi.Initializer = backend{}
 
 func (b backend) InitCluster(ctx context.Context) (httpapi.InitResponse, error) {
+	if b.cfg.Keeper != nil {
+		return b.cfg.Keeper.Init(ctx)
+	}
 	result, err := b.Init(ctx)
 	return httpapi.InitResponse(result), err
 }

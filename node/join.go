@@ -85,6 +85,7 @@ func (m *membership) admitted(a *wire.Admission) error {
 			return fmt.Errorf("%s takes part in the bootstrap of cluster %s: if that bootstrap was abandoned, empty its data directory", i.ID, i.Promise.Cluster.ID)
 		case i.ClusterID == "":
 			i.ClusterID, i.Predecessors, i.LargestTTL, i.Addr, i.Doors = a.ClusterID, a.Predecessors, a.LargestTTL.Milliseconds(), m.node.Addr(), a.Members
+			i.Admitted = i.Admitted || m.cfg.Keeper != nil // a keeper asks for the vote itself
 		}
 		return nil
 	})

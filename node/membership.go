@@ -110,7 +110,9 @@ func (m *membership) start(ctx context.Context) error {
 	i := m.node.identity()
 	if i.ClusterID == "" {
 		close(m.cleared)
-		m.background.start(m.enter)
+		if m.cfg.Keeper == nil {
+			m.background.start(m.enter)
+		}
 		return nil
 	}
 	if err := m.checkCopied(ctx, i.Addr); err != nil {

@@ -65,6 +65,13 @@ func (f *figures) peer(id string) *peerFigures {
 	return p
 }
 
+// keepPeers drops the results of all other nodes, which have left the cluster.
+func (f *figures) keepPeers(ids []string) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	maps.DeleteFunc(f.peers, func(id string, _ *peerFigures) bool { return !slices.Contains(ids, id) })
+}
+
 // answered records the result and the duration of a probe.
 func (p *peerFigures) answered(seen *peerSeen, err error, took time.Duration) {
 	if err != nil {

@@ -151,7 +151,9 @@ func (n *Node) open(ctx context.Context) error {
 	if err := cmp.Or(validateHistoryBytes(n.cfg.HistoryBytes), n.checkCertificate()); err != nil {
 		return err
 	}
-	n.inherit() // before the disk is read, which takes its time
+	if n.cfg.Keeper == nil { // a replica with seats inherits through its client
+		n.inherit() // before the disk is read, which takes its time
+	}
 	stores, err := n.cfg.Storage.Open()
 	if err != nil {
 		return err
@@ -202,6 +204,10 @@ func (n *Node) check(ctx context.Context) error {
 
 // identify reads or makes the identity of the node's data.
 func (n *Node) identify() error {
+	if n.cfg.Keeper != nil { // a replica's name may change while its disk stays
+		stored, _ := readIdentity(n.guard.ForNode().Stable) // loadIdentity reports the error
+		n.cfg.ID = cmp.Or(stored.ID, n.cfg.ID)
+	}
 	i, err := loadIdentity(n.guard.ForNode().Stable, n.cfg.ID)
 	if err != nil {
 		return err
@@ -300,7 +306,10 @@ func (n *Node) fail(err error) {
 		return
 	}
 	close(n.failed)
-	n.log.Error("the node stops", "error", err)
+	replaced := n.cfg.Keeper != nil && (errors.Is(err, ErrRemoved) || errors.Is(err, ErrSuperseded))
+	if !replaced { // otherwise the keeper logs what it does
+		n.log.Error("the node stops", "error", err)
+	}
 	n.stop(err)
 	if r := n.raft.Load(); r != nil {
 		// If it was the disk, Raft's main loop has not heard of it yet. It does when

@@ -94,8 +94,12 @@ func (n *Node) turnedAway(r *wire.Refused) {
 func (n *Node) hello() wire.Hello {
 	i := n.identity()
 	hasRun := len(i.Predecessors) > 0 && (i.Addr != restoredAddr || n.raft.Load() != nil)
-	return wire.Hello{ClusterID: i.ClusterID, Predecessors: i.Predecessors, HasRun: hasRun, NodeID: i.ID, Incarnation: i.Incarnation,
+	hello := wire.Hello{ClusterID: i.ClusterID, Predecessors: i.Predecessors, HasRun: hasRun, NodeID: i.ID, Incarnation: i.Incarnation,
 		Moves: n.membership.moves.get().History, FormatVersion: uint64(fsm.NewestVersion())}
+	if n.cfg.Keeper != nil {
+		hello.Referral = n.cfg.Keeper.Referral()
+	}
+	return hello
 }
 
 // serveConn serves one connection of the framed protocol.

@@ -171,6 +171,7 @@ func TestRolesOfEndpoints(t *testing.T) {
 		{"GET", "/v1/history?key=k", "", auth.Read},
 		{"POST", "/v1/prune", "{}", auth.Admin},
 		{"POST", "/v1/init", "{}", auth.Admin},
+		{"POST", "/v1/recover", "{}", auth.Admin},
 		{"GET", "/v1/backup", "", auth.Admin},
 	}
 	callers := map[string]auth.Role{"": auth.None, "stranger": auth.None, "read": auth.Read, "lease": auth.Lease, "admin": auth.Admin, auth.DefaultNodeName: auth.Node, "token": auth.Read}

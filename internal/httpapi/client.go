@@ -204,6 +204,7 @@ func (c *Client) attempt(ctx context.Context, call call, t target, body []byte) 
 		return response, nil
 	}
 	defer drain(response.Body)
+	c.targets.refer(response.Header)
 	return nil, call.refused(addr, response)
 }
 

@@ -16,11 +16,17 @@ import (
 // done answers what has nothing to tell but that it was done.
 type done struct{}
 
-func (s *server) status(context.Context, *request) (any, error) {
+func (s *server) status(context.Context, *request) (any, error) { return s.fullStatus(), nil }
+
+func (s *server) fullStatus() Status {
 	status := StatusOf(s.backend.Status())
 	status.RestoreWaitMillis = ceilMillis(s.restoreWait())
 	status.Starvation = s.starvation()
-	return status, nil
+	if s.keeper != nil {
+		status.Seats = s.keeper.Seats()
+		status.LogEnd = s.logEnd()
+	}
+	return status
 }
 
 func (s *server) members(ctx context.Context, _ *request) (any, error) {

@@ -49,6 +49,7 @@ type targets struct {
 
 	mu        sync.Mutex
 	all       []target
+	voters    []target // that a spare has named
 	resolved  time.Time
 	preferred target
 	served    time.Time // when preferred last served a request
@@ -59,13 +60,13 @@ type targets struct {
 func (ts *targets) order(ctx context.Context) (order []target, trusted bool) {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
-	if time.Since(ts.resolved) > resolveEvery {
+	if len(ts.addrs) > 0 && time.Since(ts.resolved) > resolveEvery {
 		ts.mu.Unlock()
 		all := ts.resolve(ctx)
 		ts.mu.Lock()
 		ts.all, ts.resolved = all, time.Now()
 	}
-	return startingAt(ts.all, ts.preferred), time.Since(ts.served) < trustFor
+	return startingAt(slices.Concat(ts.all, ts.voters), ts.preferred), time.Since(ts.served) < trustFor
 }
 
 func startingAt(all []target, first target) []target {
@@ -232,6 +233,7 @@ func (c *Client) open(ctx context.Context, call call) (*http.Response, error) {
 		stagger = max(min(stagger, time.Until(deadline)/time.Duration(len(order)+1)), time.Millisecond)
 	}
 	var failed error
+	listed := slices.Clone(order)
 	for ; len(order) > 0; order, trusted = order[1:], false {
 		if len(order) > 1 && !trusted {
 			best, _ := c.choose(ctx, order, want, stagger)
@@ -255,6 +257,12 @@ func (c *Client) open(ctx context.Context, call call) (*http.Response, error) {
 			return nil, err
 		}
 		failed = further(failed, unavailable)
+		for _, voter := range c.targets.referred() {
+			if !slices.Contains(listed, voter) {
+				listed = append(listed, voter)
+				order = slices.Insert(order, 1, voter)
+			}
+		}
 	}
 	return nil, failed
 }

@@ -18,6 +18,7 @@ import (
 	"example.com/tenure"
 	"example.com/tenure/auth"
 	"example.com/tenure/internal/history"
+	"example.com/tenure/internal/wire"
 )
 
 var updateOpenAPI = flag.Bool("update", false, "rewrite docs/reference/openapi.json")
@@ -47,6 +48,7 @@ var operations = []operation{
 	{"transfer", "Transfer leadership", "POST /v1/transfer", TransferRequest{}, []any{done{}}},
 	{"configure", "Change cluster settings", "POST /v1/cluster", ClusterRequest{Finalize: true}, []any{done{}}},
 	{"init", "Create the cluster", "POST /v1/init", done{}, []any{InitResponse{}}},
+	{"recover", "Recover a cluster with voter seats", "POST /v1/recover", RecoverRequest{OldClusterIsGone: true, RequestID: "a1"}, []any{RecoverResponse{}}},
 	{"prune", "Remove free and expired records", "POST /v1/prune", tenure.PruneRequest{Prefix: "job-", DryRun: true}, []any{tenure.PruneResult{}}},
 	{"backup", "Download a backup", "GET /v1/backup", nil, []any{"application/octet-stream"}},
 	{"metrics", "Read Prometheus metrics", "GET /metrics", nil, []any{"text/plain"}},
@@ -191,6 +193,16 @@ func (o operation) check(t *testing.T, s *server) *route {
 	return route
 }
 
+type fakeKeeper struct{ Keeper }
+
+func (fakeKeeper) Attach(func() Status) {}
+
+func (fakeKeeper) Seats() *Seats { return &Seats{Voters: []string{}, Holders: []Seat{}} }
+
+func (fakeKeeper) Recover(context.Context, RecoverRequest) (RecoverResponse, error) {
+	return RecoverResponse{}, nil
+}
+
 type initializedFake struct{ *fake }
 
 func (initializedFake) InitCluster(context.Context) (InitResponse, error) { return InitResponse{}, nil }
@@ -200,6 +212,9 @@ func TestOpenAPI(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cfg, f := populated("old")
 		cfg.Backend = initializedFake{f}
+		cfg.Keeper = fakeKeeper{}
+		cfg.LogEnd = func() LogEnd { return LogEnd{} }
+		cfg.Hello = func() wire.Hello { return wire.Hello{ClusterID: "c"} }
 		cfg.Prune = func(context.Context, tenure.PruneRequest) (tenure.PruneResult, error) {
 			return tenure.PruneResult{}, nil
 		}

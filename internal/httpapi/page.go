@@ -61,6 +61,7 @@ type pageView struct {
 	Key, At, Prefix, Owner, Fleet, Replica string // from the query
 
 	Status   tenure.Status
+	Seats    *Seats // nil with fixed voters
 	Level    string // "", "warn" or "bad"
 	Headline string
 	Advice   []string
@@ -104,6 +105,9 @@ func (s *server) page(r *request) (any, error) {
 		values.Set("key", v.Key)
 	}
 	v.showFleets(s.fleets.latest(localState{s.backend}), r.guard.Caller)
+	if s.keeper != nil {
+		v.Seats = s.keeper.Seats()
+	}
 	v.summarize(s.backend.Ready(), s.restoreWait())
 	v.summarizeStarvation(s.starvation())
 	v.Now = time.Now()
@@ -212,6 +216,13 @@ func (v *pageView) summarize(notReady error, restoreWait time.Duration) {
 		v.report("bad", "The key quota is reached", "New keys are refused. See 'tenure help prune'.")
 	}
 	v.summarizeFleets()
+	if v.Seats != nil && v.Seats.Problem != "" {
+		v.report("warn", "The voters need attention", "Seats: "+v.Seats.Problem+".")
+	}
+	if s.Role == RoleSpare {
+		v.report("", "This replica is a spare", "It has no copy of the keys. The status page of a voter shows them.")
+		return
+	}
 	voters, reachable, unprobed := 0, 0, 0
 	for _, m := range s.Members {
 		if m.Voter {

@@ -52,6 +52,8 @@ type Config struct {
 	RestoreWait func() time.Duration // until a restored cluster grants keys
 	Starvation  func() Starvation
 	Debug       http.Handler // serves /debug/ to admins
+	Keeper      Keeper
+	LogEnd      func() LogEnd // required with a Keeper
 }
 
 // What a request costs of the node's memory. Each may always cost as much as
@@ -86,6 +88,10 @@ func NewHandler(cfg Config) http.Handler {
 		backend: cfg.Backend, hello: cfg.Hello, caller: cfg.Caller, hosts: cfg.Hosts,
 		long: make(chan struct{}, cfg.MaxLong), memory: budget.New(memoryShare, memoryPool),
 		audit: cfg.Audit, history: cfg.History, restoreWait: cfg.RestoreWait, starvation: cfg.Starvation,
+		keeper: cfg.Keeper, logEnd: cfg.LogEnd,
+	}
+	if s.keeper != nil {
+		s.keeper.Attach(s.fullStatus)
 	}
 	s.routes = append(s.commands(), []route{
 		{http.MethodGet, "/v1/leases", auth.Read, s.list},
@@ -100,6 +106,7 @@ func NewHandler(cfg Config) http.Handler {
 		{http.MethodPost, "/v1/transfer", auth.Admin, taking(s.transfer)},
 		{http.MethodPost, "/v1/cluster", auth.Admin, taking(s.configure)},
 		{http.MethodPost, "/v1/init", auth.Admin, taking(s.initCluster)},
+		{http.MethodPost, "/v1/recover", auth.Admin, taking(s.recoverCluster)},
 		{http.MethodPost, "/v1/prune", auth.Admin, taking(cfg.Prune.serve)},
 		{http.MethodGet, "/v1/backup", auth.Admin, s.backup},
 		{http.MethodGet, "/metrics", auth.Read, s.metrics},
@@ -127,6 +134,8 @@ type server struct {
 	restoreWait func() time.Duration
 	starvation  func() Starvation
 	fleets      surveyor
+	keeper      Keeper
+	logEnd      func() LogEnd
 }
 
 // A request is one that found its route.
@@ -235,6 +244,9 @@ func (s *server) answer(w http.ResponseWriter, r *http.Request) (any, error) {
 		if err := discardBody(w, r); err != nil {
 			return nil, err
 		}
+	}
+	if err := s.refer(w, route); err != nil {
+		return nil, err
 	}
 	if err := s.sameCluster(w, r); err != nil {
 		return nil, err

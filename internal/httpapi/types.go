@@ -114,6 +114,9 @@ type Status struct {
 	RestoreWaitMillis int64  `json:"restore_wait_ms,omitempty"` // until a restored cluster grants keys
 
 	Starvation
+
+	Seats  *Seats `json:"seats,omitempty"`
+	LogEnd        // only with seats
 }
 
 // Starvation is the part of a [Status] that shows processes without enough CPU time, and

@@ -21,6 +21,8 @@ type Pool struct {
 	// meet says why this end has nothing to do with a node that it reached, or nil.
 	meet func(addr string, node wire.Hello) *wire.Refused
 
+	directory directory // of a client
+
 	// ctx ends when the pool is closed, and every dial with it.
 	ctx context.Context
 	end context.CancelFunc
@@ -71,6 +73,7 @@ func NewClientPool(network wire.Network, addrs []string, clock tenure.Clock) *Po
 		h.FormatVersion = uint64(fsm.NewestVersion())
 		return h
 	})
+	p.directory.configured = addrs
 	p.meet = func(addr string, node wire.Hello) *wire.Refused {
 		before := pin.Hello().ClusterID
 		refused := pin.Meet(addr, node)
@@ -245,6 +248,7 @@ func (p *Pool) connect(addr string) (*wire.Conn, wire.Hello, error) {
 	var refused *wire.Refused
 	switch {
 	case err == nil:
+		p.refer(peer.Referral)
 		if refused = p.meet(addr, peer); refused != nil {
 			err = refused
 		}

@@ -75,6 +75,8 @@ type Router struct {
 	Single bool
 	// Lifeline is nil if the store offers none.
 	Lifeline *Lifeline
+	// Pool has the connections of a client, and is nil on a node.
+	Pool *Pool
 }
 
 // Store returns the store that sends its requests with r.

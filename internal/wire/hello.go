@@ -68,6 +68,8 @@ type Hello struct {
 	HasRun bool `json:",omitzero"`
 	// Moves is the history of a node's data directory.
 	Moves moves.History `json:",omitempty"`
+	// Referral is set in a cluster with voter seats.
+	Referral *Referral `json:",omitempty"`
 	// FormatVersion is the newest version of a log entry that this end knows.
 	FormatVersion uint64
 	// ProtocolVersion is the newest that this end speaks. Encoding sets it.

@@ -292,6 +292,7 @@ func (p *Port) greet(c *conn) {
 	streams := p.streams.Load()
 	refused := p.judge(self, peer, streams, c)
 	if refused != nil {
+		self.Referral = nil // the peer may have no right to read
 		p.config.Refused(refused)
 		p.config.Logger.Warn("refused a connection", "from", c.RemoteAddr(), "for", peer.Purpose, "error", refused)
 	}

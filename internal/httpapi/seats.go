@@ -1,0 +1,183 @@
+package httpapi
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"io"
+	"net/http"
+	"strings"
+	"time"
+
+	"example.com/tenure"
+	"example.com/tenure/internal/wire"
+)
+
+// A Keeper decides whether its replica's node is a voter. Package seats implements it.
+type Keeper interface {
+	// Attach gives the keeper the status of a node that is about to serve.
+	Attach(status func() Status)
+	// Referral returns the voters, or nil. Nodes returns every address at which a member of
+	// some cluster may be. Neither blocks.
+	Referral() *wire.Referral
+	Nodes() []string
+
+	Seats() *Seats
+	Ready() error
+	WriteMetrics(w io.Writer) error
+	Init(ctx context.Context) (InitResponse, error)
+	Recover(ctx context.Context, req RecoverRequest) (RecoverResponse, error)
+}
+
+// RoleSpare is the role of a replica whose node is not a member.
+const RoleSpare = "spare"
+
+// Seats is what a replica knows of its cluster, even if it is a spare.
+type Seats struct {
+	Name  string `json:"name"`
+	Count int    `json:"count"`
+	Lineage
+	Voters  []string `json:"voters"` // their addresses
+	Holders []Seat   `json:"holders"`
+	// Connected reports that the replica has recently heard from a leader.
+	Connected bool   `json:"connected"`
+	Problem   string `json:"problem,omitempty"`
+	// Operating reports that this replica is running an init or a recovery.
+	Operating bool `json:"operating,omitempty"`
+	Closing   bool `json:"closing,omitempty"` // the replica has released its leases
+}
+
+// A Lineage is what a recovery must know of the cluster that it replaces.
+type Lineage struct {
+	ClusterID        string   `json:"cluster_id"`
+	Predecessors     []string `json:"predecessors,omitempty"`
+	LargestTTLMillis int64    `json:"largest_ttl_ms"`
+	HighestEpoch     uint64   `json:"highest_epoch"`
+}
+
+// A Seat is a seat and the replica that holds it.
+type Seat struct {
+	Number int    `json:"number"`
+	ID     string `json:"id"`
+	Addr   string `json:"addr"`
+	Domain string `json:"domain,omitempty"`
+}
+
+// A LogEnd describes the end of a member's log, from which a recovery can continue.
+type LogEnd struct {
+	Predecessors []string `json:"predecessors,omitempty"`
+	HighestEpoch uint64   `json:"highest_epoch,omitempty"`
+	LastTerm     uint64   `json:"last_term,omitempty"`
+	LastIndex    uint64   `json:"last_index,omitempty"`
+}
+
+// A RecoverRequest is the body of POST /v1/recover.
+type RecoverRequest struct {
+	OldClusterIsGone bool `json:"old_cluster_is_gone"`
+	// RequestID lets a repeated request get the result of the first. The replica reopens its
+	// port during a recovery, so the first response is usually lost.
+	RequestID        string `json:"request_id"`
+	OldCluster       string `json:"old_cluster,omitempty"`
+	LargestTTLMillis int64  `json:"largest_ttl_ms,omitempty"`
+	EpochAbove       uint64 `json:"epoch_above,omitempty"`
+	// Step is set in the requests that one replica sends to another.
+	Step string `json:"step,omitempty"`
+}
+
+// A RecoverResponse describes a recovered cluster.
+type RecoverResponse struct {
+	ClusterID  string `json:"cluster_id"`
+	Survivor   string `json:"survivor,omitempty"` // whose records it has; "" if all were lost
+	Records    int    `json:"records"`
+	EpochBase  uint64 `json:"epoch_base"`
+	WaitMillis int64  `json:"wait_ms"` // until it grants keys
+}
+
+func (s *server) recoverCluster(ctx context.Context, _ *request, body *RecoverRequest) (any, error) {
+	if s.keeper == nil {
+		return nil, invalid("node", s.backend.Status().ID, "a replica with voter seats: recover fixed voters with 'tenure restore'")
+	}
+	return s.keeper.Recover(ctx, *body)
+}
+
+// Recover asks one replica to recover its cluster. It repeats the request while the outcome
+// is unknown, and never sends it to another replica.
+func (c *Client) Recover(ctx context.Context, req RecoverRequest) (result RecoverResponse, err error) {
+	const pause = 200 * time.Millisecond
+	req.RequestID = rand.Text()
+	replica := c.one(ctx)
+	for started := false; ; started = true {
+		err = replica.do(ctx, call{method: http.MethodPost, path: "/v1/recover", body: req, local: true}, &result)
+		var unavailable *tenure.UnavailableError
+		if !errors.As(err, &unavailable) {
+			return result, err
+		}
+		reopening := started && unavailable.Err != nil // a replica's own refusal has no cause
+		if !unavailable.MaybeApplied && !reopening {
+			return result, err
+		}
+		select {
+		case <-time.After(pause):
+		case <-ctx.Done():
+			unavailable.MaybeApplied = true
+			return result, err
+		}
+	}
+}
+
+// one returns a client of the first target that responds.
+func (c *Client) one(ctx context.Context) *Client {
+	order, _ := c.targets.order(ctx)
+	best, _ := c.choose(ctx, order, responding, probeStagger)
+	return &Client{targets: targets{all: []target{best}}, http: c.http, token: c.token}
+}
+
+// ClientAt returns a client of the node at addr. The caller owns the connections.
+func ClientAt(connections *http.Client, addr string) *Client {
+	return &Client{targets: targets{all: []target{{"localhost", addr}}}, http: connections}
+}
+
+// VotersHeader lists the voters' addresses in a spare's refusal, separated by spaces.
+const VotersHeader = "Tenure-Voters"
+
+// refer refuses a request to a spare that only a member can serve.
+func (s *server) refer(w http.ResponseWriter, route *route) error {
+	if s.keeper == nil || s.hello().ClusterID != "" || !route.needsMember() {
+		return nil
+	}
+	to := s.keeper.Referral()
+	if to == nil {
+		return &tenure.UnavailableError{Reason: s.backend.Status().WaitsFor}
+	}
+	w.Header().Set(VotersHeader, strings.Join(to.Voters, " "))
+	return &tenure.UnavailableError{Reason: "this replica is a spare: send the request to a voter, at " + strings.Join(to.Voters, ", ")}
+}
+
+func (r *route) needsMember() bool {
+	switch r.path {
+	case "/v1/status", "/v1/init", "/v1/recover":
+		return false
+	}
+	return strings.HasPrefix(r.path, "/v1/")
+}
+
+// refer remembers the voters that a spare has named.
+func (ts *targets) refer(header http.Header) {
+	voters := strings.Fields(header.Get(VotersHeader))
+	if len(voters) == 0 {
+		return
+	}
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+	ts.voters = nil
+	for _, addr := range voters {
+		ts.voters = append(ts.voters, target{addr, addr})
+	}
+}
+
+// referred returns the voters that a spare has named last.
+func (ts *targets) referred() []target {
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+	return ts.voters
+}

@@ -1,0 +1,64 @@
+package route
+
+import (
+	"slices"
+	"sync/atomic"
+
+	"example.com/tenure/internal/wire"
+)
+
+// A directory has the addresses at which a client looks for its cluster. In a cluster with
+// voter seats, they change. Reading them takes no lock, as the lifeline requires.
+type directory struct {
+	configured []string
+	referred   atomic.Pointer[[]string] // from the latest hello that named the voters
+	directed   atomic.Pointer[[]string] // from Direct
+}
+
+// Addrs returns the addresses at which a client's pool looks for its cluster, in the order
+// in which to try them. The caller must not change them.
+func (p *Pool) Addrs() []string {
+	if addrs := p.directory.directed.Load(); addrs != nil {
+		return *addrs
+	}
+	if addrs := p.directory.referred.Load(); addrs != nil {
+		return *addrs
+	}
+	return p.directory.configured
+}
+
+// refer follows the referral in a hello, unless it is to another cluster. The voters
+// alternate with the configured addresses, so that one dead voter leads to a new referral.
+func (p *Pool) refer(to *wire.Referral) {
+	configured := p.directory.configured
+	if len(configured) == 0 || !p.accepts(to) {
+		return
+	}
+	var addrs []string
+	for i := range max(len(to.Voters), len(configured)) {
+		addrs = append(addrs, configured[i%len(configured)], to.Voters[i%len(to.Voters)])
+	}
+	p.directory.referred.Store(&addrs)
+}
+
+// Direct makes a client's pool use only these voters. It is for a replica that follows the
+// seats, and so knows the voters sooner than a hello does.
+func (p *Pool) Direct(to *wire.Referral) {
+	if p.accepts(to) {
+		voters := slices.Clone(to.Voters)
+		p.directory.directed.Store(&voters)
+	}
+}
+
+// accepts pins the pool to the referral's cluster, as a connection to that cluster would.
+func (p *Pool) accepts(to *wire.Referral) bool {
+	if to == nil || len(to.Voters) == 0 {
+		return false
+	}
+	return p.meet("", wire.Hello{NodeID: "a voter", ClusterID: to.ClusterID, Predecessors: to.Predecessors}) == nil
+}
+
+// PoolOf returns the connections of a client.
+func PoolOf(client interface{ pool() *Pool }) *Pool { return client.pool() }
+
+func (v Store) pool() *Pool { return v.router.Pool }

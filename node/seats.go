@@ -1,0 +1,59 @@
+package node
+
+import (
+	"strconv"
+	"time"
+
+	"example.com/tenure"
+	"example.com/tenure/fsm"
+	"example.com/tenure/internal/bootstrap"
+	"example.com/tenure/internal/httpapi"
+	"example.com/tenure/internal/outcome"
+)
+
+// With voter seats, a node takes no step of its own toward a cluster. It stays empty until
+// its keeper has it admitted or calls Init.
+
+// createAlone creates a cluster whose only member is this node. That needs no consensus.
+func (m *membership) createAlone() error {
+	self := bootstrap.Member{ID: m.cfg.ID, Incarnation: m.node.identity().Incarnation, Addr: m.node.Addr()}
+	return m.learn(&bootstrap.Cluster{
+		ID: newToken(), LargestTTL: m.cfg.LargestTTL, EpochBase: epochBase(time.Now()), Version: fsm.NewestVersion(),
+		Members: []bootstrap.Member{self},
+	})
+}
+
+// Ready is the keeper's readiness if there is one, because a spare's node is never ready.
+func (b backend) Ready() error {
+	if b.cfg.Keeper != nil {
+		return b.cfg.Keeper.Ready()
+	}
+	return b.Node.Ready()
+}
+
+func (b backend) Status() tenure.Status {
+	s := b.Node.Status()
+	if b.cfg.Keeper == nil || s.Err != "" {
+		return s
+	}
+	s.WaitsFor = ""
+	if err := b.Ready(); err != nil {
+		s.WaitsFor = outcome.Reason(err)
+	}
+	if s.ClusterID == "" {
+		s.Role = httpapi.RoleSpare
+	}
+	return s
+}
+
+func (b backend) logEnd() httpapi.LogEnd {
+	end := httpapi.LogEnd{Predecessors: b.identity().Predecessors, HighestEpoch: b.machine.HighestGranted()}
+	if r := b.raft.Load(); r != nil {
+		stats := r.Stats() // Raft has no other way to read the last term
+		ofLog, _ := strconv.ParseUint(stats["last_log_term"], 10, 64)
+		ofSnapshot, _ := strconv.ParseUint(stats["last_snapshot_term"], 10, 64)
+		end.LastTerm = max(ofLog, ofSnapshot)
+		end.LastIndex = r.LastIndex()
+	}
+	return end
+}
