@@ -29,7 +29,7 @@ const referenceIntro = "# Metrics\n\n" +
 func TestReference(t *testing.T) {
 	const path = "../docs/reference/metrics.md"
 	want := referenceIntro
-	for _, section := range [][2]string{{"Node", "node"}, {"Holder", "holder"}, {"Fleet", "internal/fleet/stats"}, {"Store", "durable"}} {
+	for _, section := range [][2]string{{"Node", "node"}, {"Voter seats", "internal/seats"}, {"Holder", "holder"}, {"Fleet", "internal/fleet/stats"}, {"Store", "durable"}} {
 		want += "\n## " + section[0] + "\n\n| Name | Type | Labels | Description |\n| --- | --- | --- | --- |\n" + metricRows(t, section[1])
 	}
 	if *update {

@@ -1,0 +1,124 @@
+package seats
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"hash/crc32"
+	"net"
+	"os"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"example.com/tenure"
+	"example.com/tenure/internal/input"
+	"example.com/tenure/internal/launch"
+	"example.com/tenure/internal/settings"
+	"example.com/tenure/internal/wire"
+	"example.com/tenure/node"
+)
+
+const (
+	// DefaultCount is the number of voters unless the user asks for five.
+	DefaultCount = 3
+	maxCount     = 5
+	// DefaultLargestTTL is low, because a recovery grants nothing for that long.
+	DefaultLargestTTL = 30 * time.Second
+
+	maxLabelBytes = 64
+)
+
+// A Config describes one replica.
+type Config struct {
+	Name   string
+	Seeds  []string
+	Count  int
+	Domain string
+	// Node has an ID, both addresses, a directory and a logger, and neither Peers nor Join.
+	Node node.Config
+	Terms launch.Terms
+	// StoredEpoch, if not nil, returns the highest epoch in the service's store.
+	StoredEpoch func(ctx context.Context) (uint64, error)
+}
+
+// CheckCount validates a number of voters, where 0 is the default.
+func CheckCount(field string, count int) error {
+	if count != 0 && count != DefaultCount && count != maxCount {
+		return &tenure.InvalidError{Field: field, Value: strconv.Itoa(count), Bound: "3 or 5"}
+	}
+	return nil
+}
+
+// CheckDomain validates a failure domain, which may be empty.
+func CheckDomain(field, domain string) error {
+	if domain != "" && (len(domain) > maxLabelBytes || tenure.ValidateKey(domain) != nil) {
+		return &tenure.InvalidError{Field: field, Value: fmt.Sprintf("%.100q", domain), Bound: "at most 64 bytes of UTF-8 without control characters"}
+	}
+	return nil
+}
+
+// CheckName validates the name of a cluster.
+func CheckName(field, name string) error {
+	if name == "" || strings.Contains(name, "/") || CheckDomain(field, name) != nil {
+		return &tenure.InvalidError{Field: field, Value: fmt.Sprintf("%.100q", name), Bound: "1 to 64 bytes of UTF-8 without control characters and slashes"}
+	}
+	return nil
+}
+
+// ParseSeeds returns the addresses in items, each of which may be a list or empty.
+func ParseSeeds(field string, items []string) ([]string, error) {
+	seeds, err := input.Addrs(field, input.Split(strings.Join(items, ",")))
+	for _, seed := range seeds {
+		err = cmp.Or(err, wire.ValidateAddr(field, seed, true))
+	}
+	return seeds, err
+}
+
+// OnLoopback reports whether only this machine can reach the addresses.
+func OnLoopback(addrs ...string) bool {
+	return !slices.ContainsFunc(addrs, func(addr string) bool { return !settings.IsLoopback(addr) })
+}
+
+// DefaultListen returns the port of the first seed on all interfaces, or that seed itself if
+// all seeds are on loopback.
+func DefaultListen(seeds []string) string {
+	if OnLoopback(seeds...) {
+		return seeds[0]
+	}
+	_, port, _ := net.SplitHostPort(seeds[0])
+	return ":" + port
+}
+
+// DefaultAdvertise returns listen if it names one interface. Otherwise it adds the IP address
+// from which this host reaches the seeds, or its first one while they do not resolve. It
+// returns "" if the host has none.
+func DefaultAdvertise(listen string, seeds []string) string {
+	host, port, _ := net.SplitHostPort(listen)
+	if host != "" && !net.ParseIP(host).IsUnspecified() {
+		return listen
+	}
+	if conn, err := net.DialTimeout("udp", seeds[0], lookupTimeout); err == nil { // this sends nothing to the seed
+		defer conn.Close()
+		if ip := conn.LocalAddr().(*net.UDPAddr).IP; !ip.IsLoopback() || OnLoopback(seeds...) {
+			return net.JoinHostPort(ip.String(), port)
+		}
+	}
+	addrs, _ := net.InterfaceAddrs() // the caller reports that there is no address
+	for _, addr := range addrs {
+		if network, ok := addr.(*net.IPNet); ok && network.IP.IsGlobalUnicast() {
+			return net.JoinHostPort(network.IP.String(), port)
+		}
+	}
+	return ""
+}
+
+// DefaultID returns the host's name and a digest of the node's address, which distinguishes
+// replicas whose hosts have the same name.
+func DefaultID(advertise string) string {
+	host, _ := os.Hostname()
+	host = regexp.MustCompile(`^[\w-]{0,57}`).FindString(host)
+	return fmt.Sprintf("%s-%06x", cmp.Or(host, "replica"), crc32.ChecksumIEEE([]byte(advertise))>>8)
+}

@@ -1,0 +1,96 @@
+package seats
+
+import (
+	"context"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"example.com/tenure/internal/httpapi"
+	"example.com/tenure/internal/outcome"
+)
+
+var errRival = refuse("another replica is running an init or a recovery: wait for it, and repeat the command if it fails")
+
+// operate runs an init or a recovery. The replica announces that in its status before it
+// surveys the others, so of two replicas that reach each other, at most one proceeds.
+func (k *Keeper) operate(ctx context.Context, f func(survey) error) error {
+	if err := k.lock(ctx); err != nil {
+		return err
+	}
+	defer k.unlock()
+	if k.Err() != nil || k.leavingFor() > 0 {
+		return k.Ready()
+	}
+	k.setOperating(true)
+	defer k.setOperating(false)
+	found := k.survey(ctx, everyone)
+	if err := ctx.Err(); err != nil { // the survey is incomplete
+		return err
+	}
+	if slices.ContainsFunc(found.replicas, func(s httpapi.Status) bool { return s.Seats.Operating }) {
+		return errRival
+	}
+	return f(found)
+}
+
+func (k *Keeper) setOperating(operating bool) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.operating = operating
+}
+
+// Init creates the cluster. It changes nothing if the cluster works, and refuses if there is
+// any sign that one has existed.
+func (k *Keeper) Init(ctx context.Context) (result httpapi.InitResponse, err error) {
+	for {
+		if _, connected := k.bench(); connected {
+			return httpapi.InitResponse{ClusterID: k.Lineage().ClusterID}, nil
+		}
+		began := time.Now()
+		err = k.operate(ctx, func(found survey) (err error) {
+			result, err = k.create(ctx, found)
+			return err
+		})
+		if err != errRival {
+			return result, err
+		}
+		sleep(ctx, rand.N(3*time.Since(began)+time.Second))
+	}
+}
+
+func (k *Keeper) create(ctx context.Context, found survey) (result httpapi.InitResponse, err error) {
+	recovery := recoverCommand(k.cfg.Node.Advertise)
+	all := append(slices.Clip(found.replicas), k.ownStatus())
+	if i := slices.IndexFunc(all, hasLeader); i >= 0 {
+		return httpapi.InitResponse{ClusterID: all[i].Seats.ClusterID}, nil
+	}
+	if i := slices.IndexFunc(all, knowsCluster); i >= 0 {
+		return result, refuse("replica %s belongs to cluster %s, which has no leader: start a majority of its voters, or run %s", all[i].ID, all[i].Seats.ClusterID, recovery)
+	}
+	if len(found.fixed) > 0 {
+		return result, refuse("a node with fixed peers runs at %s: restart it with seeds, which keeps its cluster", found.fixed[0].Addr)
+	}
+	for addr, err := range found.unidentified {
+		return result, refuse("the seed %s may have a cluster, but gives no status: %s", addr, outcome.Reason(err))
+	}
+	epoch, err := k.storedEpoch(ctx)
+	if err != nil {
+		return result, refuse("cannot check that the store is new: %v", err)
+	}
+	if epoch > 0 {
+		return result, refuse("the store has tenants, so a cluster has existed: check the seeds and the volumes, or run %s", recovery)
+	}
+	created, err := k.node.Load().Init(ctx)
+	k.adopt(k.ownStatus()) // the cluster may exist despite an error
+	return httpapi.InitResponse(created), err
+}
+
+func hasLeader(s httpapi.Status) bool { return s.Leader != "" || s.Seats.Connected }
+
+func (k *Keeper) storedEpoch(ctx context.Context) (uint64, error) {
+	if k.cfg.StoredEpoch == nil {
+		return 0, nil
+	}
+	return k.cfg.StoredEpoch(ctx)
+}

@@ -1,0 +1,239 @@
+package seats
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"example.com/tenure"
+	"example.com/tenure/internal/httpapi"
+	"example.com/tenure/internal/route"
+	"example.com/tenure/internal/wire"
+)
+
+// knowledge is what a replica has learned about its cluster. Its slices are never modified.
+type knowledge struct {
+	httpapi.Lineage
+	members  []string // the addresses of those that responded last
+	seated   []string // the addresses of the seats' holders
+	seeds    []string // resolved
+	surveyed survey
+}
+
+func largestTTL(l httpapi.Lineage) time.Duration {
+	return time.Duration(l.LargestTTLMillis) * time.Millisecond
+}
+
+// raise gives l the higher limits of both.
+func raise(l *httpapi.Lineage, other httpapi.Lineage) {
+	l.LargestTTLMillis = max(l.LargestTTLMillis, other.LargestTTLMillis)
+	l.HighestEpoch = max(l.HighestEpoch, other.HighestEpoch)
+}
+
+// lineageOfNode returns what a node itself, and not its keeper, knows.
+func lineageOfNode(s httpapi.Status) httpapi.Lineage {
+	return httpapi.Lineage{ClusterID: s.ClusterID, Predecessors: s.Predecessors, LargestTTLMillis: s.LargestTTLMillis, HighestEpoch: s.HighestEpoch}
+}
+
+// Lineage returns the replica's cluster. Its ID is empty while the replica knows none.
+func (k *Keeper) Lineage() httpapi.Lineage {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.known.Lineage
+}
+
+// adopt makes the cluster of the replica's own node the known one.
+func (k *Keeper) adopt(own httpapi.Status) {
+	k.mu.Lock()
+	if own.ClusterID != "" && own.ClusterID != k.known.ClusterID {
+		k.known.Lineage = lineageOfNode(own)
+	}
+	if own.ClusterID != "" {
+		k.known.members = []string{own.Addr}
+	}
+	k.mu.Unlock()
+	k.save()
+}
+
+// learn reads a replica's status. A replica adopts the first working cluster with its name,
+// and leaves that only for one that was recovered from it.
+func (k *Keeper) learn(s httpapi.Status) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	known := &k.known
+	if s.Seats != nil && s.Seats.Name == k.cfg.Name && s.Seats.ClusterID != k.cfg.Node.AbandonedRestore {
+		if known.ClusterID == "" && s.Leader != "" || slices.Contains(s.Seats.Predecessors, known.ClusterID) {
+			known.Lineage = s.Seats.Lineage
+			known.members = s.Seats.Voters
+		}
+	}
+	if s.ClusterID == "" || s.ClusterID != known.ClusterID {
+		return
+	}
+	raise(&known.Lineage, lineageOfNode(s))
+	if s.Leader == "" {
+		return
+	}
+	members := []string{s.Addr}
+	for _, m := range s.Members {
+		if m.Reachable || m.Unprobed {
+			members = append(members, m.Addr)
+		}
+	}
+	known.members = sorted(members)
+}
+
+func (k *Keeper) learnFromNode(own tenure.Status) { k.learn(httpapi.StatusOf(own)) }
+
+func sorted(lists ...[]string) []string {
+	all := slices.Concat(lists...)
+	slices.Sort(all)
+	return slices.Compact(all)
+}
+
+// save stores the lineage, so that a restarted spare refuses an init and can start a recovery.
+// After a failure, the next call tries again. The caller has the turn.
+func (k *Keeper) save() {
+	l := k.Lineage()
+	if l.ClusterID == k.saved.ClusterID && l.LargestTTLMillis == k.saved.LargestTTLMillis {
+		return
+	}
+	if err := k.dir.save(l); err != nil {
+		k.log.Debug("cannot record the cluster", "error", err)
+		return
+	}
+	k.saved = l
+}
+
+// voters returns the addresses of the members, and of the replicas that are about to join.
+func (k *Keeper) voters() []string {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return sorted(k.known.members, k.known.seated)
+}
+
+// Referral implements [httpapi.Keeper].
+func (k *Keeper) Referral() *wire.Referral {
+	l := k.Lineage()
+	voters := k.voters()
+	if k.node.Load() == nil || l.ClusterID == "" || len(voters) == 0 {
+		return nil
+	}
+	return &wire.Referral{ClusterID: l.ClusterID, Predecessors: l.Predecessors, Voters: voters}
+}
+
+// Nodes implements [httpapi.Keeper]. During a recovery, any seed may start a rival cluster.
+func (k *Keeper) Nodes() []string {
+	addrs := k.voters()
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for _, s := range slices.Concat(k.known.surveyed.replicas, k.known.surveyed.fixed) {
+		if s.ClusterID != "" {
+			addrs = append(addrs, s.Addr)
+		}
+	}
+	if k.operating {
+		return sorted(addrs, k.known.seeds)
+	}
+	return sorted(addrs)
+}
+
+// follow directs the client to the voters as soon as the seats show them. It needs no DNS.
+func (k *Keeper) follow(context.Context) {
+	b, connected := k.bench()
+	k.mu.Lock()
+	var seated []string
+	for _, s := range b {
+		raise(&k.known.Lineage, httpapi.Lineage{LargestTTLMillis: s.largestTTL.Milliseconds(), HighestEpoch: s.epoch})
+		if !s.vacant() && s.addr != "" {
+			seated = append(seated, s.addr)
+		}
+	}
+	if connected {
+		k.known.seated = sorted(seated)
+	}
+	k.mu.Unlock()
+	route.PoolOf(k.client).Direct(k.Referral())
+}
+
+// checkRival refuses to start beside an unrelated cluster with the same name, unless the
+// replica's own cluster works too.
+func (k *Keeper) checkRival(found survey) error {
+	own := k.Lineage()
+	var rival error
+	for _, s := range found.replicas {
+		switch {
+		case s.Leader == "" || slices.Contains(own.Predecessors, s.ClusterID):
+		case s.ClusterID == own.ClusterID:
+			return nil
+		default:
+			rival = fmt.Errorf("%s belongs to cluster %s, but cluster %s runs under the name %q at %s: only one may run, so empty the directory to join that one",
+				k.dir, own.ClusterID, s.ClusterID, k.cfg.Name, s.Addr)
+		}
+	}
+	return rival
+}
+
+const (
+	// searchSample is how many seeds a spare asks per searchInterval, so that a large fleet
+	// without a leader does not overload itself.
+	searchSample   = 8
+	searchInterval = time.Second
+	// A leader asks patrolSample seeds per patrolInterval whether a recovery has superseded it.
+	patrolSample   = 2
+	patrolInterval = 5 * time.Second
+	// refreshInterval is how often a spare reads the highest epoch.
+	refreshInterval = 30 * time.Second
+
+	// complainAfter is how long a replica is without a cluster before it logs what to do.
+	complainAfter    = 10 * time.Second
+	reminderInterval = time.Minute
+)
+
+// A finder keeps the knowledge current where the seats do not.
+type finder struct {
+	*Keeper
+	asked      time.Time
+	complainAt time.Time
+}
+
+func (f *finder) step(ctx context.Context) {
+	_, connected := f.bench()
+	f.complain(connected)
+	elapsed := time.Since(f.asked)
+	if elapsed < searchInterval {
+		return
+	}
+	f.mu.Lock()
+	changing := !slices.Equal(f.known.members, f.known.seated)
+	f.mu.Unlock()
+	voters := f.voters()
+	spare := standing(f.standing.Load()) == outside || f.Err() != nil
+	switch {
+	case !connected && !spare:
+		f.survey(ctx, everyone)
+	case !connected || len(voters) == 0:
+		f.survey(ctx, searchSample)
+	case spare && (changing || elapsed >= refreshInterval):
+		_, _ = f.statusAt(ctx, voters[rand.IntN(len(voters))]) // a later step asks another one
+	case !spare && elapsed >= patrolInterval:
+		if f.node.Load().Status().Role == tenure.RoleLeader {
+			f.survey(ctx, patrolSample)
+		}
+	default:
+		return
+	}
+	f.asked = time.Now()
+}
+
+func (f *finder) complain(connected bool) {
+	switch {
+	case connected || f.complainAt.IsZero():
+		f.complainAt = time.Now().Add(complainAfter)
+	case time.Now().After(f.complainAt):
+		f.complainAt = time.Now().Add(reminderInterval)
+		f.log.Warn("this replica has no cluster with a leader", "advice", f.advice())
+	}
+}

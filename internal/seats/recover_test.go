@@ -1,0 +1,239 @@
+package seats
+
+import (
+	"context"
+	"errors"
+	"os"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"example.com/tenure"
+	"example.com/tenure/internal/httpapi"
+)
+
+func (l *lab) recover(r *replica, req httpapi.RecoverRequest) (httpapi.RecoverResponse, error) {
+	ctx, cancel := context.WithTimeout(l.Context(), time.Minute)
+	defer cancel()
+	req.OldClusterIsGone = true
+	return l.operator(r).Recover(ctx, req)
+}
+
+// lose kills replicas, and waits until the others have noticed.
+func (l *lab) lose(replicas ...*replica) {
+	l.kill(replicas...)
+	time.Sleep(staleAfter + time.Second)
+	for _, r := range l.running {
+		r.own = nil
+	}
+}
+
+func TestOnlyAnOperatorCreatesACluster(t *testing.T) {
+	simulate(t, func(l *lab) {
+		l.startMany(3)
+		time.Sleep(time.Minute)
+		l.refused(l.running[0].Ready(), "tenure init --addr r1:1")
+
+		var created atomic.Int32
+		var calls sync.WaitGroup
+		for _, r := range l.running {
+			r.cfg.StoredEpoch = func(context.Context) (uint64, error) {
+				time.Sleep(time.Second) // all have surveyed the others by then
+				return 0, nil
+			}
+			calls.Go(func() {
+				result, err := l.operator(r).Init(l.Context())
+				if err != nil {
+					l.Error(err)
+				}
+				if result.Created {
+					created.Add(1)
+				}
+			})
+		}
+		calls.Wait()
+		if created.Load() != 1 {
+			l.Fatalf("%d calls created a cluster", created.Load())
+		}
+		l.healthy()
+	})
+}
+
+func TestRecoveryKeepsTheNewestSurvivor(t *testing.T) {
+	simulate(t, func(l *lab) {
+		l.count = 5
+		l.create(6)
+		voters := l.voters()
+		spare := l.spares()[0]
+		_, err := l.recover(spare, httpapi.RecoverRequest{})
+		l.refused(err, "nothing was changed")
+
+		behind, newest := voters[3], voters[4]
+		l.kill(behind)
+		lease, err := spare.holder.Acquire(l.Context(), "forgotten")
+		l.must(err)
+		_, err = lease.Forget(l.Context())
+		l.must(err)
+		time.Sleep(tick)
+		l.lose(voters[:3]...)
+		behind = l.start(behind.cfg)
+		time.Sleep(complainAfter + time.Second)
+		l.refused(errors.New(l.logged()), "tenure recover --addr "+spare.cfg.Node.Advertise)
+		l.refused(errors.New(spare.ownStatus().WaitsFor), "tenure recover --addr")
+
+		result, err := l.recover(behind, httpapi.RecoverRequest{})
+		l.must(err)
+		if result.Survivor != newest.ID() {
+			l.Errorf("recovered from %q, want %s", result.Survivor, newest.ID())
+		}
+		for _, r := range []*replica{behind, newest} {
+			_, err = os.Stat(r.dir.path("superseded-1", "votes.db"))
+			l.must(err)
+		}
+		if waited := l.granting(time.Minute); waited < DefaultLargestTTL-time.Second {
+			l.Errorf("granted after %v", waited)
+		}
+		if view, err := spare.client.Get(l.Context(), "forgotten"); err != nil || view.Record.ForgottenAtEpoch != lease.Epoch() {
+			l.Errorf("the forgotten key: %+v, %v", view, err)
+		}
+		l.healthy()
+	})
+}
+
+// Virtual time is before 2026, so the clock contributes nothing to the epochs in these tests.
+func TestRecoveryWithoutVotersUsesWhatSparesKnow(t *testing.T) {
+	simulate(t, func(l *lab) {
+		l.create(4)
+		l.lose(l.voters()[:2]...)
+		_, err := l.recover(l.running[0], httpapi.RecoverRequest{EpochAbove: 1 << 40})
+		l.must(err)
+		l.granting(time.Minute)
+		l.add(2)
+		l.settle(10 * time.Second)
+
+		const raised = 50 * time.Second
+		l.must(l.voters()[0].node.Load().Configure(l.Context(), tenure.ClusterChange{LargestTTL: raised}))
+		time.Sleep(time.Second)
+		spare := l.spares()[0]
+		l.lose(l.running...)
+		l.start(spare.cfg)
+		fresh := l.start(l.config())
+		_, err = fresh.Init(l.Context())
+		l.refused(err, "tenure recover")
+
+		result, err := l.recover(fresh, httpapi.RecoverRequest{})
+		l.must(err)
+		if waited := l.granting(2 * raised); waited < raised-time.Second || result.EpochBase <= 1<<40 {
+			l.Errorf("granted after %v: %+v", waited, result)
+		}
+		l.healthy()
+	})
+}
+
+func TestRecoveryAfterTheLossOfEverything(t *testing.T) {
+	simulate(t, func(l *lab) {
+		l.create(3)
+		old := l.running
+		l.lose(old...)
+		cfg := l.config()
+		cfg.StoredEpoch = func(context.Context) (uint64, error) { return 1 << 41, nil }
+		fresh := l.start(cfg)
+		_, err := fresh.Init(l.Context())
+		l.refused(err, "the store has tenants")
+		_, err = l.recover(fresh, httpapi.RecoverRequest{})
+		l.refused(err, "--old-cluster")
+		_, err = l.recover(fresh, httpapi.RecoverRequest{OldCluster: UnknownCluster})
+		l.refused(err, "--largest-ttl")
+
+		result, err := l.recover(fresh, httpapi.RecoverRequest{OldCluster: UnknownCluster, LargestTTLMillis: 10_000})
+		l.must(err)
+		if result.EpochBase <= 1<<41 {
+			l.Errorf("epochs start at %d", result.EpochBase)
+		}
+		l.granting(time.Minute)
+		_, err = l.open(old[0].cfg)
+		l.refused(err, "only one may run")
+	})
+}
+
+func TestReturningMajorityYields(t *testing.T) {
+	simulate(t, func(l *lab) {
+		l.create(4)
+		lost := l.voters()
+		l.lose(lost...)
+		_, err := l.recover(l.running[0], httpapi.RecoverRequest{})
+		l.must(err)
+		for _, r := range lost {
+			if back := l.start(r.cfg); back.ownStatus().ClusterID != "" {
+				l.Errorf("%s has resumed its old cluster", back.ID())
+			}
+		}
+		l.granting(time.Minute)
+		l.healthy()
+	})
+}
+
+func TestPartitionedMajorityYieldsWhenItFindsTheRecovery(t *testing.T) {
+	simulate(t, func(l *lab) {
+		l.create(4)
+		spare := l.spares()[0]
+		heal := l.isolate(spare)
+		l.lose()
+		result, err := l.recover(spare, httpapi.RecoverRequest{})
+		l.must(err)
+		heal()
+		for _, r := range l.running {
+			l.until(15*time.Second, r.ID()+" follows", func() bool { return r.Lineage().ClusterID == result.ClusterID })
+		}
+		time.Sleep(DefaultLargestTTL)
+		l.healthy()
+	})
+}
+
+func TestConcurrentRecoveriesLeaveOneCluster(t *testing.T) {
+	for _, lost := range []int{2, 3} {
+		simulate(t, func(l *lab) {
+			l.create(6)
+			l.lose(l.voters()[:lost]...)
+			var succeeded atomic.Int32
+			try := func(r *replica) {
+				if _, err := l.recover(r, httpapi.RecoverRequest{}); err == nil {
+					succeeded.Add(1)
+				}
+			}
+			var calls sync.WaitGroup
+			for _, r := range l.running {
+				calls.Go(func() { try(r) })
+			}
+			calls.Wait()
+			try(l.running[0])
+			if succeeded.Load() != 1 {
+				l.Errorf("%d recoveries succeeded", succeeded.Load())
+			}
+			l.granting(time.Minute)
+			l.healthy()
+		})
+	}
+}
+
+func TestAbandonedRecovery(t *testing.T) {
+	simulate(t, func(l *lab) {
+		l.create(3)
+		voters := l.voters()
+		old := voters[0].Lineage().ClusterID
+		l.lose(voters[:2]...)
+		result, err := l.recover(voters[2], httpapi.RecoverRequest{})
+		l.must(err)
+		l.start(voters[1].cfg)
+		l.lose(l.running...)
+		for _, r := range voters[1:] {
+			cfg := r.cfg
+			cfg.Node.AbandonedRestore = result.ClusterID
+			if id := l.start(cfg).ownStatus().ClusterID; id != old {
+				l.Errorf("%s has cluster %q, want %s", r.ID(), id, old)
+			}
+		}
+		l.granting(20 * time.Second)
+	})
+}

@@ -1,0 +1,135 @@
+package seats
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"example.com/tenure"
+	"example.com/tenure/internal/httpapi"
+	"example.com/tenure/internal/outcome"
+)
+
+// UnknownCluster is what an operator states if the ID of the lost cluster is not known.
+const UnknownCluster = "unknown"
+
+// A recoveryPlan says which cluster a recovery replaces, and from which data.
+type recoveryPlan struct {
+	old httpapi.Lineage
+	// members are the replicas whose nodes belong to it, with the newest log first.
+	members []httpapi.Status
+}
+
+// survivor returns the member whose records the recovery keeps.
+func (p recoveryPlan) survivor() (httpapi.Status, bool) {
+	if len(p.members) == 0 || p.members[0].LastIndex == 0 {
+		return httpapi.Status{}, false
+	}
+	return p.members[0], true
+}
+
+func checkRequest(req httpapi.RecoverRequest) error {
+	least, most := tenure.MinTTL.Milliseconds(), tenure.MaxTTL.Milliseconds()
+	switch {
+	case !req.OldClusterIsGone:
+		return &tenure.InvalidError{Field: "old_cluster_is_gone", Value: "false", Bound: "true, to confirm that the lost voters never run again"}
+	case !regexp.MustCompile("^([0-9a-f]{32}|" + UnknownCluster + ")?$").MatchString(req.OldCluster):
+		return &tenure.InvalidError{Field: "old_cluster", Value: fmt.Sprintf("%.100q", req.OldCluster), Bound: "a cluster ID of 32 hexadecimal digits, or " + UnknownCluster}
+	case req.LargestTTLMillis != 0 && (req.LargestTTLMillis < least || req.LargestTTLMillis > most):
+		return &tenure.InvalidError{Field: "largest_ttl_ms", Value: strconv.FormatInt(req.LargestTTLMillis, 10), Bound: fmt.Sprintf("from %d to %d", least, most)}
+	case req.EpochAbove > tenure.MaxEpoch/2:
+		return &tenure.InvalidError{Field: "epoch_above", Value: strconv.FormatUint(req.EpochAbove, 10), Bound: fmt.Sprintf("at most %d", uint64(tenure.MaxEpoch/2))}
+	}
+	return nil
+}
+
+// planRecovery decides from a survey that includes this replica. It is a pure function.
+func planRecovery(req httpapi.RecoverRequest, found survey) (p recoveryPlan, err error) {
+	if i := slices.IndexFunc(found.replicas, hasLeader); i >= 0 {
+		s := found.replicas[i]
+		return p, refuse("replica %s has heard from a leader of cluster %s in the last %v, so nothing was changed", s.ID, s.Seats.ClusterID, staleAfter)
+	}
+	p.old, err = lostCluster(req.OldCluster, found.replicas)
+	if err != nil {
+		return p, err
+	}
+	raise(&p.old, httpapi.Lineage{LargestTTLMillis: req.LargestTTLMillis, HighestEpoch: req.EpochAbove})
+	var voters []string
+	for _, s := range found.replicas {
+		raise(&p.old, s.Seats.Lineage)
+		raise(&p.old, lineageOfNode(s))
+		voters = append(voters, s.Seats.Voters...)
+		for _, m := range s.Members {
+			voters = append(voters, m.Addr)
+		}
+		if s.ClusterID == p.old.ClusterID {
+			p.members = append(p.members, s)
+		}
+	}
+	slices.SortFunc(p.members, func(a, b httpapi.Status) int {
+		return cmp.Or(cmp.Compare(b.LastTerm, a.LastTerm), cmp.Compare(b.LastIndex, a.LastIndex), cmp.Compare(a.Incarnation, b.Incarnation))
+	})
+	p.members = slices.CompactFunc(p.members, func(a, b httpapi.Status) bool { return a.Incarnation == b.Incarnation }) // two addresses may lead to one replica
+
+	for _, s := range found.fixed {
+		if s.ClusterID == p.old.ClusterID || p.old.ClusterID == UnknownCluster {
+			return p, refuse("node %s at %s has fixed peers: restart it with seeds, or stop it permanently", s.ID, s.Addr)
+		}
+	}
+	for addr, err := range found.unidentified {
+		if len(voters) == 0 || slices.Contains(voters, addr) {
+			return p, refuse("%s accepts connections but gives no status, so it may be a frozen voter: stop it permanently (%s)", addr, outcome.Reason(err))
+		}
+	}
+	newest, survived := p.survivor()
+	if survived && p.hasMajority(newest.Members) {
+		return p, refuse("a majority of the voters runs, and can elect a leader without a recovery: check their logs, disks and network")
+	}
+	if !survived && p.old.LargestTTLMillis == 0 {
+		return p, refuse("no replica knows the old cluster's largest TTL: pass --largest-ttl, which is %v unless it was changed", DefaultLargestTTL)
+	}
+	return p, nil
+}
+
+// lostCluster returns the newest cluster that the replicas know, or the one that the operator states.
+func lostCluster(stated string, replicas []httpapi.Status) (httpapi.Lineage, error) {
+	newest := make(map[string]httpapi.Lineage)
+	for _, s := range replicas {
+		superseded := slices.ContainsFunc(replicas, func(other httpapi.Status) bool { return slices.Contains(other.Seats.Predecessors, s.Seats.ClusterID) })
+		if knowsCluster(s) && !superseded {
+			newest[s.Seats.ClusterID] = s.Seats.Lineage
+		}
+	}
+	ids := slices.Sorted(maps.Keys(newest))
+	switch {
+	case slices.Contains(ids, stated):
+		return newest[stated], nil
+	case len(ids) == 1 && (stated == "" || stated == UnknownCluster):
+		return newest[ids[0]], nil
+	case len(ids) > 0:
+		return httpapi.Lineage{}, refuse("--old-cluster must be the cluster that the replicas know: %s", strings.Join(ids, " or "))
+	case stated == "":
+		return httpapi.Lineage{}, refuse("no replica knows the old cluster: pass --old-cluster with its ID from a log or the metric tenure_info, or with %q, "+
+			"and --largest-ttl with its largest TTL, which is %v unless it was changed", UnknownCluster, DefaultLargestTTL)
+	}
+	return httpapi.Lineage{ClusterID: stated}, nil
+}
+
+// hasMajority reports whether the running members are a majority of these voters.
+func (p recoveryPlan) hasMajority(members []httpapi.Member) bool {
+	var voters, running int
+	for _, m := range members {
+		if !m.Voter {
+			continue
+		}
+		voters++
+		if slices.ContainsFunc(p.members, func(s httpapi.Status) bool { return s.Incarnation == m.Incarnation }) {
+			running++
+		}
+	}
+	return running > voters/2
+}

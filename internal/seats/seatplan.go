@@ -1,0 +1,133 @@
+package seats
+
+import (
+	"slices"
+	"time"
+)
+
+const (
+	// deference is how long a replica leaves a vacant seat to a more suitable one.
+	deference = 400 * time.Millisecond
+	// joinPatience and catchUpPatience are how long a replica keeps a seat without being a
+	// working member, and without a vote. They double with each lapse.
+	joinPatience    = 10 * time.Second
+	catchUpPatience = time.Minute
+	// A spare displaces a voter of a crowded domain once it has run for provenAfter, and the
+	// seats have not changed for steadyAfter. Each lapse multiplies the latter by four.
+	provenAfter = 15 * time.Second
+	steadyAfter = 5 * time.Second
+
+	// A lapse is a seat that a replica has let expire or could not use.
+	maxLapses   = 6
+	lapseMemory = 24 * time.Hour
+	// After a lapse, a replica waits before it takes an expired seat, four times longer each time.
+	firstPenalty = 2 * time.Second
+	maxPenalty = 2 * time.Minute
+)
+
+// A standing is what a replica's node contributes to the cluster.
+type standing int32
+
+const (
+	outside    standing = iota // it is no member
+	ailing                     // it has a vote, but cannot serve
+	catchingUp                 // it is a member without a vote
+	voting
+)
+
+// A seating is everything on which a replica's next move with a seat depends.
+type seating struct {
+	want      int
+	bench     bench
+	unchanged [maxCount]time.Duration // for each seat
+	connected bool
+
+	self     occupant
+	standing standing
+	stuck    time.Duration // in that standing, with a seat and a leader
+	running  time.Duration
+	lapses   int
+	leaving  bool
+}
+
+type move int
+
+const (
+	wait     move = iota
+	keep          // renew the seat
+	take          // acquire the vacant seat
+	displace      // take the seat from its holder, in one command
+	leave         // release the seat
+	resign        // release the seat, and count a lapse
+)
+
+// own returns the replica's seats. A member also owns those of its earlier addresses.
+func (s seating) own() (numbers []int) {
+	for i, seat := range s.bench {
+		if seat.held && seat.id == s.self.id && (seat.addr == s.self.addr || s.standing != outside) {
+			numbers = append(numbers, i)
+		}
+	}
+	return numbers
+}
+
+// next returns the next move and its seat. It is a pure function.
+func (s seating) next() (move, int) {
+	own := s.own()
+	if len(own) == 0 {
+		return s.nextWithoutSeat()
+	}
+	number := own[len(own)-1]
+	patience := joinPatience
+	if s.standing == catchingUp {
+		patience = catchUpPatience
+	}
+	switch {
+	case s.leaving || len(own) > 1 || number >= s.want:
+		return leave, number
+	case s.standing != voting && s.stuck >= patience<<s.lapses:
+		return resign, number
+	case s.connected && s.bench[number].occupant != s.self:
+		return displace, number
+	}
+	return keep, number
+}
+
+func (s seating) nextWithoutSeat() (move, int) {
+	if s.leaving || !s.connected || s.bench.seats(s.self.id) {
+		return wait, 0
+	}
+	for i, seat := range s.bench[:s.want] {
+		if seat.vacant() && s.unchanged[i] >= s.delay(seat) {
+			return take, i
+		}
+	}
+	// All spares choose the same seat, so only one of them succeeds.
+	crowded := s.bench.crowded()
+	if crowded < 0 || s.self.domain == "" || s.bench.taken() != s.want {
+		return wait, 0
+	}
+	improves := s.bench.inDomain(s.self.domain)+1 < s.bench.inDomain(s.bench[crowded].domain)
+	steady := slices.Min(s.unchanged[:]) >= steadyAfter<<(2*s.lapses)
+	if improves && steady && s.running >= provenAfter {
+		return displace, crowded
+	}
+	return wait, 0
+}
+
+// delay returns how long a seat must have been vacant for this replica to take it. An
+// unreliable replica gives the holder of an expired seat more time to return, so two of them
+// stop replacing each other. It does not keep a voter that has released its seat waiting.
+func (s seating) delay(vacant seat) time.Duration {
+	switch {
+	case s.standing == voting:
+		return 0
+	case s.lapses > 0 && vacant.expired:
+		return min(firstPenalty<<(2*s.lapses-2), maxPenalty)
+	case s.lapses > 0:
+		return 2 * deference
+	case s.bench.inDomain(s.self.domain) >= s.want/2:
+		return deference
+	}
+	return 0
+}

@@ -1,0 +1,122 @@
+package seats
+
+import (
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"example.com/tenure"
+	"example.com/tenure/internal/exposition"
+	"example.com/tenure/internal/httpapi"
+	"example.com/tenure/internal/outcome"
+)
+
+var _ httpapi.Keeper = (*Keeper)(nil)
+
+// Attach implements [httpapi.Keeper].
+func (k *Keeper) Attach(status func() httpapi.Status) { k.status.Store(&status) }
+
+func (k *Keeper) ownStatus() httpapi.Status { return (*k.status.Load())() }
+
+// Ready returns nil if the replica reaches a leader. Until it has been ready once, it must
+// also vote or be surplus, so that a rollout does not stop the next voter too early.
+func (k *Keeper) Ready() error {
+	b, connected := k.bench()
+	votes := standing(k.standing.Load()) == voting && k.seated.Load()
+	switch {
+	case k.Err() != nil:
+		return &tenure.UnavailableError{Reason: "the node has stopped", Err: k.Err()}
+	case k.leavingFor() > 0:
+		return refuse("the replica is shutting down")
+	case !connected:
+		return refuse("%s", k.advice())
+	case k.settled.Load() || votes || b.taken() >= k.cfg.Count && !b.seats(k.ID()):
+		k.settled.Store(true)
+		return nil
+	case b.taken() == 0 && len(k.Lineage().Predecessors) > 0:
+		return refuse("the recovered cluster grants nothing for %v, until the old cluster's leases have expired", largestTTL(k.Lineage()))
+	case b.seats(k.ID()) && !k.seated.Load():
+		return refuse("a replica at another address has a seat under the ID %s: every replica needs its own ID", k.ID())
+	}
+	return refuse("the replica is becoming a voter")
+}
+
+func refuse(format string, args ...any) error {
+	return &tenure.UnavailableError{Reason: fmt.Sprintf(format, args...)}
+}
+
+func recoverCommand(addr string) string {
+	return fmt.Sprintf("'tenure recover --addr %s --old-cluster-is-gone'", addr)
+}
+
+// advice says what an operator can do for a replica that reaches no leader.
+func (k *Keeper) advice() string {
+	k.mu.Lock()
+	known := k.known
+	k.mu.Unlock()
+	addr := k.cfg.Node.Advertise
+	found := known.surveyed
+	if known.ClusterID != "" {
+		if err := k.checkRival(found); err != nil {
+			return err.Error()
+		}
+	}
+	if known.ClusterID != "" || slices.ContainsFunc(found.replicas, knowsCluster) {
+		return "no leader responds: start a majority of the voters, or if they are lost permanently, run " + recoverCommand(addr)
+	}
+	if len(found.fixed) > 0 {
+		return fmt.Sprintf("the node at %s has fixed peers: restart the voters with seeds before the other replicas", found.fixed[0].Addr)
+	}
+	text := fmt.Sprintf("no cluster named %q responds at %s", k.cfg.Name, strings.Join(k.cfg.Seeds, ", "))
+	cause := found.lookupErr
+	for _, err := range found.unidentified {
+		cause = err
+	}
+	if cause != nil {
+		text += " (" + outcome.Reason(cause) + ")"
+	}
+	return fmt.Sprintf("%s: to create one, run 'tenure init --addr %s'; if one existed, check the seeds and the volumes, or run %s", text, addr, recoverCommand(addr))
+}
+
+func knowsCluster(s httpapi.Status) bool { return s.Seats.ClusterID != "" }
+
+// Seats implements [httpapi.Keeper].
+func (k *Keeper) Seats() *httpapi.Seats {
+	b, connected := k.bench()
+	s := &httpapi.Seats{Name: k.cfg.Name, Count: k.cfg.Count, Connected: connected, Closing: k.closing.Load()}
+	s.Holders = []httpapi.Seat{} // JSON has empty lists, and not null
+	s.Voters = append([]string{}, k.voters()...)
+	for i, seat := range b {
+		if !seat.vacant() {
+			s.Holders = append(s.Holders, httpapi.Seat{Number: i, ID: seat.id, Addr: seat.addr, Domain: seat.domain})
+		}
+	}
+	switch crowded := b.crowded(); {
+	case !connected:
+	case b.taken() < k.cfg.Count:
+		s.Problem = fmt.Sprintf("only %d of %d seats are held; run at least %[2]d replicas", b.taken(), k.cfg.Count)
+	case crowded >= 0:
+		s.Problem = fmt.Sprintf("the failure domain %q has a majority of the votes; run replicas in at least three domains", b[crowded].domain)
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	s.Lineage = k.known.Lineage // read together with operating, so that a rival sees one of the two
+	s.Operating = k.operating
+	return s
+}
+
+// WriteMetrics writes the metrics of the seats, and those of the node if it is a member.
+func (k *Keeper) WriteMetrics(w io.Writer) error {
+	b, connected := k.bench()
+	var out exposition.Writer
+	out.Gauge("tenure_seats", "Number of voter seats.", float64(k.cfg.Count))
+	out.Gauge("tenure_seats_held", "Voter seats that a replica holds.", float64(b.taken()))
+	out.Gauge("tenure_seats_connected", "1 while this voter or spare reaches a leader.", exposition.Flag(connected))
+	out.Gauge("tenure_seats_concentrated", "1 while one failure domain has a majority of the held seats.", exposition.Flag(b.crowded() >= 0))
+	_, err := out.WriteTo(w)
+	if err != nil || standing(k.standing.Load()) == outside {
+		return err
+	}
+	return k.node.Load().WriteMetrics(w)
+}

@@ -1,0 +1,153 @@
+package seats
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"math/rand/v2"
+	"net"
+	"net/http"
+	"slices"
+	"sync"
+	"syscall"
+	"time"
+
+	"example.com/tenure/internal/httpapi"
+	"example.com/tenure/internal/wire"
+	"example.com/tenure/node"
+)
+
+const (
+	lookupTimeout = 2 * time.Second
+	dialTimeout   = 1500 * time.Millisecond
+	statusTimeout = 3 * time.Second
+	// everyone is the sample that includes all seeds.
+	everyone = math.MaxInt
+)
+
+// A survey has the responses of the seeds, and of the voters that any of them names.
+type survey struct {
+	replicas     []httpapi.Status // with seats under this replica's name, without this one
+	fixed        []httpapi.Status // nodes without seats
+	unidentified map[string]error // by address: servers that accept a connection, but give no status
+	lookupErr    error
+}
+
+// survey asks the known voters and a random sample of the seeds' addresses. It learns from
+// each response as it arrives.
+func (k *Keeper) survey(ctx context.Context, sample int) survey {
+	found := survey{unidentified: make(map[string]error)}
+	var mu sync.Mutex
+	var asking sync.WaitGroup
+	asked := map[string]bool{k.cfg.Node.Advertise: true}
+	var ask func(addrs []string) // with mu held
+	ask = func(addrs []string) {
+		for _, addr := range addrs {
+			if asked[addr] {
+				continue
+			}
+			asked[addr] = true
+			asking.Go(func() {
+				s, err := k.statusAt(ctx, addr)
+				mu.Lock()
+				defer mu.Unlock()
+				switch {
+				case isAbsent(err) || s.Addr == k.cfg.Node.Advertise:
+				case err != nil:
+					found.unidentified[addr] = err
+				case s.Seats == nil:
+					found.fixed = append(found.fixed, s)
+				case s.Seats.Name == k.cfg.Name:
+					found.replicas = append(found.replicas, s)
+					ask(s.Seats.Voters)
+				}
+			})
+		}
+	}
+	mu.Lock()
+	ask(k.voters())
+	mu.Unlock()
+	seeds, err := k.resolve(ctx)
+	rand.Shuffle(len(seeds), func(i, j int) { seeds[i], seeds[j] = seeds[j], seeds[i] })
+	mu.Lock()
+	ask(seeds[:min(sample, len(seeds))])
+	mu.Unlock()
+	asking.Wait()
+	found.lookupErr = err
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.known.surveyed = found
+	k.known.seeds = seeds
+	return found
+}
+
+func (k *Keeper) statusAt(ctx context.Context, addr string) (httpapi.Status, error) {
+	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
+	defer cancel()
+	s, err := httpapi.ClientAt(k.web, addr).Status(ctx)
+	if err == nil {
+		k.learn(s)
+	}
+	return s, err
+}
+
+// resolve returns every address of every seed. A custom network resolves names itself.
+func (k *Keeper) resolve(ctx context.Context) ([]string, error) {
+	if network := k.cfg.Node.Network; network != nil && network != wire.TCP() {
+		return slices.Clone(k.cfg.Seeds), nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
+	defer cancel()
+	addrs := make([][]string, len(k.cfg.Seeds))
+	errs := make([]error, len(k.cfg.Seeds))
+	var lookups sync.WaitGroup
+	for i, seed := range k.cfg.Seeds {
+		lookups.Go(func() {
+			host, port, _ := net.SplitHostPort(seed)
+			ips, err := wire.LookupPeer(ctx, host)
+			errs[i] = err
+			for _, ip := range ips {
+				addrs[i] = append(addrs[i], net.JoinHostPort(ip, port))
+			}
+		})
+	}
+	lookups.Wait()
+	return slices.Concat(addrs...), cmp.Or(errs...)
+}
+
+var errNoListener = errors.New("cannot connect")
+
+// isAbsent reports whether nothing runs at an address. A proxy in front of a stopped replica
+// accepts the connection, and then closes it.
+func isAbsent(err error) bool {
+	return errors.Is(err, errNoListener) || errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
+}
+
+// NewHTTPClient returns a client that connects as the node does. It keeps no connection, so a
+// host that has vanished is never taken for a frozen process.
+func NewHTTPClient(cfg node.Config) *http.Client {
+	connect := func(ctx context.Context, _, addr string) (net.Conn, error) {
+		dial := func(ctx context.Context) (net.Conn, error) {
+			ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+			defer cancel()
+			conn, err := cmp.Or(cfg.Network, wire.TCP()).Dial(ctx, addr)
+			if err != nil {
+				return nil, fmt.Errorf("%w: %w", errNoListener, err)
+			}
+			return conn, nil
+		}
+		if cfg.TLS == nil {
+			return dial(ctx)
+		}
+		ctx, cancel := context.WithTimeout(ctx, statusTimeout) // a transport's dial outlives its request
+		defer cancel()
+		return cfg.TLS.Dial(ctx, dial, addr)
+	}
+	return &http.Client{
+		Transport:     &http.Transport{DialContext: connect, DisableKeepAlives: true},
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+	}
+}
