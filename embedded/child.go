@@ -9,13 +9,13 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
-
-	"github.com/hashicorp/go-hclog"
 
 	"example.com/tenure/client"
+	"example.com/tenure/internal/httpapi"
+	"example.com/tenure/internal/launch"
 	"example.com/tenure/internal/logqueue"
-	"example.com/tenure/internal/owners"
+	"example.com/tenure/internal/route"
+	"example.com/tenure/internal/seats"
 	"example.com/tenure/internal/wire"
 	"example.com/tenure/node"
 )
@@ -91,7 +91,11 @@ func (c *Child) Open(ctx context.Context) (*Replica, error) {
 	if c.site.missedFlags() {
 		log.Warn("the node ignores flags that are parsed after embedded.Main; use embedded.MainWith", "dir", c.cfg.Node.Dir, "listen", c.cfg.Node.Listen)
 	}
-	p, err := startProcess(c.command, log, c.cfg.Holder.TTL)
+	wait := c.cfg.Holder.TTL
+	if c.cfg.Voters != nil {
+		wait = seats.HandOverTimeout
+	}
+	p, err := startProcess(c.command, log, wait)
 	if err != nil {
 		log.Warn("cannot start a child process; the node runs in this process", "error", err)
 		return Open(ctx, c.cfg)
@@ -104,9 +108,12 @@ func (c *Child) Open(ctx context.Context) (*Replica, error) {
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("connect to the node's process: %w", err), p.Close())
 	}
-	n := &remote{process: p, cluster: cluster}
-	n.inherit(at.Dir, log)
-	return newReplica(n, cluster, c.cfg.Holder)
+	p.voters.Store(route.PoolOf(cluster))
+	n := &remote{process: p, cluster: cluster, api: httpapi.ClientAt(seats.NewHTTPClient(c.cfg.Node), at.Addrs[0]), stopInheriting: func() {}}
+	if at.Dir != "" {
+		n.stopInheriting = launch.Inherit(relative(at.Dir), cluster, log)
+	}
+	return newReplica(n, at.ID, cluster, c.cfg.Holder)
 }
 
 // nodeAddrs returns the valid addresses of known and of cfg, once each and in that order.
@@ -127,36 +134,14 @@ func nodeAddrs(known []string, cfg node.Config) (addrs []string) {
 type remote struct {
 	*process
 	cluster        *client.Client
-	inheriting     sync.WaitGroup
-	stopInheriting context.CancelFunc
+	api            *httpapi.Client // of the child's node
+	stopInheriting func()
 }
 
-// inherit does for the parent what a node does for its own process under lastwill: it
-// locks the owners file in dir, and releases the leases of the exited processes that the
-// file names. The lock proves that the gates are gone, so the parent must be its holder.
-func (r *remote) inherit(dir string, log hclog.Logger) {
-	var ctx context.Context
-	ctx, r.stopInheriting = context.WithCancel(context.Background())
-	if dir == "" {
-		return
-	}
-	folder, err := owners.Open(relative(dir))
-	if err != nil {
-		log.Warn("cannot prove that the previous process exited; its leases will expire", "error", err)
-	}
-	if folder == nil || len(folder.Dead()) == 0 {
-		return
-	}
-	r.inheriting.Go(func() {
-		released, err := owners.Release(ctx, r.cluster, folder.Dead())
-		if err != nil {
-			return // the replica was closed, and the next process tries again
-		}
-		log.Info("released the previous process's leases", "leases", released)
-		if err := folder.Released(); err != nil {
-			log.Warn("cannot remove the previous process's owner records", "error", err)
-		}
-	})
+func (r *remote) Init(ctx context.Context) (httpapi.InitResponse, error) { return r.api.Init(ctx) }
+
+func (r *remote) Recover(ctx context.Context, req httpapi.RecoverRequest) (httpapi.RecoverResponse, error) {
+	return r.api.Recover(ctx, req)
 }
 
 // relative shortens a path inside the working directory, whose parents the user may not be
@@ -172,7 +157,6 @@ func relative(path string) string {
 // Close closes the client, and then stops the child.
 func (r *remote) Close() error {
 	r.stopInheriting()
-	r.inheriting.Wait()
 	_ = r.cluster.Close() // it has no errors
 	return r.process.Close()
 }

@@ -25,6 +25,8 @@ import (
 
 	"example.com/tenure"
 	"example.com/tenure/holder"
+	"example.com/tenure/internal/httpapi"
+	"example.com/tenure/internal/wire"
 	"example.com/tenure/lock"
 	"example.com/tenure/node"
 )
@@ -36,6 +38,8 @@ type Config struct {
 	// Holder is optional. Its Store must be nil, and its Replica and Logger default to
 	// the node's ID and Logger.
 	Holder holder.Config
+	// Voters, if not nil, replaces Node.Peers and Node.Join in a fleet that scales.
+	Voters *Voters
 }
 
 func (c Config) resolve() (Config, error) {
@@ -45,13 +49,16 @@ func (c Config) resolve() (Config, error) {
 	if c.Node.Logger == nil {
 		c.Node.Logger = hclog.New(&hclog.LoggerOptions{Name: "tenure", Level: hclog.Warn})
 	}
-	c.Holder.Replica = cmp.Or(c.Holder.Replica, c.Node.ID)
 	c.Holder.Logger = cmp.Or(c.Holder.Logger, c.Node.Logger)
 	c.Holder.TTL = cmp.Or(c.Holder.TTL, holder.DefaultTTL)
-	return c, nil
+	if c.Voters == nil {
+		return c, nil
+	}
+	err := c.resolveVoters()
+	return c, err
 }
 
-// A Cluster is the replica's node, or a client if the node runs in a child process.
+// A Cluster is the replica's node, or a client with [Voters] or if the node runs in a child process.
 type Cluster interface {
 	tenure.Store
 	Get(ctx context.Context, key string) (tenure.View, error)
@@ -64,6 +71,25 @@ type running interface {
 	Done() <-chan struct{}
 	Err() error
 	Close() error
+	Ready() error
+	HandOver()
+	Init(ctx context.Context) (httpapi.InitResponse, error)
+	Recover(ctx context.Context, req httpapi.RecoverRequest) (httpapi.RecoverResponse, error)
+}
+
+// A local is a node in this process, with fixed peers or with seats.
+type local interface {
+	running
+	Referral() *wire.Referral
+	store() Cluster
+	location() location
+}
+
+func openLocal(ctx context.Context, cfg Config) (local, error) {
+	if cfg.Voters != nil {
+		return openSeated(ctx, cfg)
+	}
+	return openMember(ctx, cfg)
 }
 
 // A Replica is a node with its holder and locks. Its methods are safe for concurrent use.
@@ -82,21 +108,23 @@ func Open(ctx context.Context, cfg Config) (*Replica, error) {
 	if err != nil {
 		return nil, err
 	}
-	m, err := openMember(ctx, cfg)
+	n, err := openLocal(ctx, cfg)
 	if err != nil {
 		return nil, err
 	}
-	return newReplica(m, m.Node, cfg.Holder)
+	return newReplica(n, n.location().ID, n.store(), cfg.Holder)
 }
 
 // newReplica closes n if it fails.
-func newReplica(n running, cluster Cluster, cfg holder.Config) (*Replica, error) {
+func newReplica(n running, id string, cluster Cluster, cfg holder.Config) (*Replica, error) {
 	cfg.Store = cluster
+	cfg.Replica = cmp.Or(cfg.Replica, id)
 	h, err := holder.New(cfg)
 	if err != nil {
 		return nil, errors.Join(err, n.Close())
 	}
 	closeAll := func() error {
+		n.HandOver()
 		releaseErr := h.Close(context.Background())
 		return errors.Join(releaseErr, n.Close())
 	}
@@ -121,7 +149,8 @@ func (r *Replica) Err() error { return r.node.Err() }
 
 // Close closes all gates, releases the leases and locks, and stops the node. If the other
 // replicas would have no majority without this node, it first waits up to one TTL for them
-// to close too. All replicas can therefore stop together.
+// to close too. All replicas can therefore stop together. With [Voters], it instead waits up
+// to 20 s until a spare has taken its vote.
 //
 // Without a majority, Close returns an error after one TTL, when the leases have expired.
 // It can be called more than once.

@@ -6,6 +6,7 @@ import (
 	"log"
 	"log/slog"
 
+	"example.com/tenure/auth"
 	"example.com/tenure/embedded"
 	"example.com/tenure/holder"
 	"example.com/tenure/node"
@@ -73,4 +74,25 @@ func ExampleReplica_Holder() {
 	if err := remove(ctx, r.Holder(), "tenant-42"); err != nil {
 		log.Print(err)
 	}
+}
+
+func join(ctx context.Context, secure *auth.TLS) (*embedded.Replica, error) {
+	return embedded.Open(ctx, embedded.Config{
+		Voters: &embedded.Voters{Name: "notes", Seeds: []string{"notes-peers:7400"}},
+		Node:   node.Config{Dir: "/data", TLS: secure},
+	})
+}
+
+// Every replica runs this code. An operator runs 'tenure init' once.
+func ExampleVoters() {
+	files, err := auth.Files("node.crt", "node.key", "ca.crt")
+	if err != nil {
+		log.Fatal(err)
+	}
+	r, err := join(context.Background(), &auth.TLS{Credentials: files})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer r.Close()
+	fmt.Println(r.Ready())
 }

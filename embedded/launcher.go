@@ -1,6 +1,7 @@
 package embedded
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -65,7 +66,8 @@ func encodeSettings[S any](settings S) ([]byte, error) {
 // can compare. Of a pointer, an interface or a function, it reports only whether it is set.
 func plainFields(cfg Config) []string {
 	cfg.Holder = holder.Config{TTL: cfg.Holder.TTL}
-	return appendFields(nil, "Config", reflect.ValueOf(cfg))
+	fields := appendFields(nil, "Config", reflect.ValueOf(cfg))
+	return appendFields(fields, "Config.Voters", reflect.ValueOf(*cmp.Or(cfg.Voters, new(Voters))))
 }
 
 func appendFields(fields []string, name string, v reflect.Value) []string {

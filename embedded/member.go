@@ -8,7 +8,10 @@ import (
 
 	"example.com/tenure"
 	"example.com/tenure/holder"
+	"example.com/tenure/internal/httpapi"
+	"example.com/tenure/internal/launch"
 	"example.com/tenure/internal/logqueue"
+	"example.com/tenure/internal/wire"
 	"example.com/tenure/lock"
 	"example.com/tenure/node"
 )
@@ -36,7 +39,7 @@ func openMember(ctx context.Context, cfg Config) (*member, error) {
 	m := &member{log: logqueue.New(cfg.Node.Logger), ttl: cfg.Holder.TTL, left: make(chan struct{})}
 	cfg.Node.Logger = m.log
 	var err error
-	m.Node, err = node.Open(ctx, cfg.Node)
+	m.Node, err = launch.Embedded.Open(ctx, cfg.Node)
 	if err != nil {
 		return nil, err
 	}
@@ -48,6 +51,32 @@ func openMember(ctx context.Context, cfg Config) (*member, error) {
 	staying, m.leave = context.WithCancel(context.Background())
 	go m.stayPresent(staying, presencePrefix+cfg.Node.ID)
 	return m, nil
+}
+
+func (m *member) store() Cluster { return m.Node }
+
+func (m *member) location() location {
+	status := m.Status()
+	at := location{ID: status.ID, Addrs: []string{status.Addr}}
+	for _, peer := range status.Members {
+		at.Addrs = append(at.Addrs, peer.Addr)
+	}
+	return at
+}
+
+// HandOver does nothing, because a fixed voter keeps its vote.
+func (m *member) HandOver() {}
+
+// Referral returns nil, because the voters do not change.
+func (m *member) Referral() *wire.Referral { return nil }
+
+func (m *member) Init(ctx context.Context) (httpapi.InitResponse, error) {
+	result, err := m.Node.Init(ctx)
+	return httpapi.InitResponse(result), err
+}
+
+func (m *member) Recover(context.Context, httpapi.RecoverRequest) (httpapi.RecoverResponse, error) {
+	return httpapi.RecoverResponse{}, &tenure.InvalidError{Field: "voters.seeds", Value: "none", Bound: "set: recover fixed voters with 'tenure restore'"}
 }
 
 // stayPresent holds the key until the presence holder or the node is closed. A killed

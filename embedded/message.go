@@ -7,14 +7,16 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"example.com/tenure"
+	"example.com/tenure/internal/wire"
 	"example.com/tenure/node"
 )
 
-// A request asks the child to open its node. It is empty under [Main]. A second request asks
-// the child to close the node.
+// A request asks the child to open its node. It is empty under [Main]. A later request asks
+// the child to hand its vote over, or else to close the node.
 type request struct {
 	Settings []byte   // JSON
 	Fields   []string // the parent's plainFields
+	HandOver bool
 }
 
 // A message goes from the child to its parent, as JSON. It has one field set, or none if it
@@ -22,6 +24,7 @@ type request struct {
 type message struct {
 	Log     *logLine
 	Opened  *location
+	State   *state
 	Stopped *stopped
 }
 
@@ -34,8 +37,15 @@ type logLine struct {
 
 // A location is where the child's node listens and keeps its data.
 type location struct {
+	ID    string
 	Addrs []string // the node's own, and then those of the members that it knows
 	Dir   string   // absolute, or empty without Config.Dir
+}
+
+// A state is what the parent needs to know of a running node. The child sends each change.
+type state struct {
+	WaitsFor string // "" if the node is ready
+	Referral *wire.Referral
 }
 
 // A stopped is the child's last message.

@@ -9,14 +9,17 @@ import (
 	"os"
 	"os/exec"
 	"runtime"
+	"sync/atomic"
 	"time"
 
+	"example.com/tenure"
 	"example.com/tenure/internal/logqueue"
 	"example.com/tenure/internal/owners"
+	"example.com/tenure/internal/route"
 )
 
 const (
-	// stopTimeout is how long a child may take to close the node, in addition to the TTL for
+	// stopTimeout is how long a child may take to close the node, in addition to the time for
 	// which it may wait for other replicas. It is then killed.
 	stopTimeout = 10 * time.Second
 	// exitTimeout is how long the child may then take to exit. A hung disk can prevent that.
@@ -28,15 +31,18 @@ const (
 type process struct {
 	cmd      *exec.Cmd
 	log      *logqueue.Logger
-	ttl      time.Duration
+	wait     time.Duration
 	requests *os.File
 	opened   chan location
+	state    atomic.Pointer[state]
+	voters   atomic.Pointer[route.Pool] // of the parent's client, once that exists
+	leaving  atomic.Bool
 	done     chan struct{} // closed when the node has stopped
 	result   stopped       // valid once done is closed
 	exited   chan struct{} // closed later, or never if a thread of the child hangs in the kernel
 }
 
-func startProcess(c command, log *logqueue.Logger, ttl time.Duration) (*process, error) {
+func startProcess(c command, log *logqueue.Logger, wait time.Duration) (*process, error) {
 	cmd, err := c.again()
 	if err != nil {
 		return nil, err
@@ -55,7 +61,7 @@ func startProcess(c command, log *logqueue.Logger, ttl time.Duration) (*process,
 	cmd.Stderr = os.Stderr // for a panic
 	cmd.ExtraFiles = []*os.File{childRequests, childMessages}
 
-	p := &process{cmd: cmd, log: log, ttl: ttl, requests: requests, opened: make(chan location, 1), done: make(chan struct{}), exited: make(chan struct{})}
+	p := &process{cmd: cmd, log: log, wait: wait, requests: requests, opened: make(chan location, 1), done: make(chan struct{}), exited: make(chan struct{})}
 	started := make(chan error)
 	go func() {
 		// The kernel kills the child when the thread that started it exits.
@@ -101,6 +107,11 @@ func (p *process) supervise(messages *os.File) {
 			p.log.ResetNamed(m.Log.Name).Log(m.Log.Level, m.Log.Message, m.Log.Args...)
 		case m.Opened != nil:
 			p.opened <- *m.Opened
+		case m.State != nil:
+			p.state.Store(m.State)
+			if pool := p.voters.Load(); pool != nil { // until then, the node's hello names the voters
+				pool.Direct(m.State.Referral)
+			}
 		case m.Stopped != nil:
 			p.result = *m.Stopped
 			close(p.done)
@@ -145,6 +156,27 @@ func (p *process) Err() error {
 	}
 }
 
+// Ready returns what the child has reported last.
+func (p *process) Ready() error {
+	switch s := p.state.Load(); {
+	case p.Err() != nil:
+		return &tenure.UnavailableError{Reason: "the node has stopped", Err: p.Err()}
+	case s == nil:
+		return &tenure.UnavailableError{Reason: "the node is starting"}
+	case s.WaitsFor != "":
+		return &tenure.UnavailableError{Reason: s.WaitsFor}
+	}
+	return nil
+}
+
+// HandOver asks the child to hand its vote over. The pipe has room, because the child has
+// read the first request.
+func (p *process) HandOver() {
+	if !p.leaving.Swap(true) {
+		p.send(request{HandOver: true})
+	}
+}
+
 // Close asks the child to close the node, and waits until it has exited.
 func (p *process) Close() error {
 	defer p.log.Flush(time.Second)
@@ -158,9 +190,9 @@ func (p *process) Close() error {
 		if p.result.CloseErr != nil {
 			err = p.result.CloseErr
 		}
-	case <-time.After(p.ttl + stopTimeout):
+	case <-time.After(p.wait + stopTimeout):
 		_ = p.cmd.Process.Kill() // it fails only if the child has exited
-		err = fmt.Errorf("close the node: it did not stop within %v, so its process was killed", p.ttl+stopTimeout)
+		err = fmt.Errorf("close the node: it did not stop within %v, so its process was killed", p.wait+stopTimeout)
 	}
 	select {
 	case <-p.exited:

@@ -6,10 +6,13 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"reflect"
 	"sync"
+	"time"
 
 	"github.com/hashicorp/go-hclog"
 
+	"example.com/tenure/internal/outcome"
 	"example.com/tenure/internal/owners"
 )
 
@@ -48,23 +51,47 @@ func serveParent(config configFunc) int {
 	_ = os.Unsetenv(owners.NodeVariable) // a program that config starts is no node
 	out := &outbox{encoder: json.NewEncoder(os.NewFile(messagesDescriptor, "messages"))}
 	go out.sendHeartbeats()
-	requests := make(chan request, 2)
+	requests := make(chan request, 3)
 	go readRequests(requests)
 	m, err := openForParent(config, <-requests, out)
 	if err != nil {
 		out.send(message{Stopped: &stopped{Cause: describe(err)}})
 		return 1
 	}
-	select {
-	case <-requests:
-	case <-m.Done():
-	}
+	serveUntilClose(m, requests, out)
 	closeErr := m.Close()
 	out.send(message{Stopped: &stopped{Cause: describe(m.Err()), CloseErr: describe(closeErr)}})
 	return 0
 }
 
-func openForParent(config configFunc, r request, out *outbox) (*member, error) {
+// stateInterval is how often the child checks its node's state.
+const stateInterval = 200 * time.Millisecond
+
+func serveUntilClose(n local, requests <-chan request, out *outbox) {
+	var sent *state
+	for {
+		now := &state{Referral: n.Referral()}
+		if err := n.Ready(); err != nil {
+			now.WaitsFor = outcome.Reason(err)
+		}
+		if !reflect.DeepEqual(now, sent) {
+			sent = now
+			out.send(message{State: now})
+		}
+		select {
+		case r := <-requests:
+			if !r.HandOver {
+				return
+			}
+			n.HandOver()
+		case <-n.Done():
+			return
+		case <-time.After(stateInterval):
+		}
+	}
+}
+
+func openForParent(config configFunc, r request, out *outbox) (local, error) {
 	cfg, err := load(func() (Config, error) { return config(r.Settings) })
 	if err != nil {
 		return nil, err
@@ -72,9 +99,9 @@ func openForParent(config configFunc, r request, out *outbox) (*member, error) {
 	if err := r.check(cfg); err != nil {
 		return nil, err
 	}
-	var at location
+	var dir string
 	if cfg.Node.Dir != "" {
-		at.Dir, err = filepath.Abs(cfg.Node.Dir)
+		dir, err = filepath.Abs(cfg.Node.Dir)
 		if err != nil {
 			return nil, err
 		}
@@ -82,14 +109,12 @@ func openForParent(config configFunc, r request, out *outbox) (*member, error) {
 	log := hclog.NewInterceptLogger(&hclog.LoggerOptions{Name: cfg.Node.Logger.Name(), Level: cfg.Node.Logger.GetLevel(), Output: io.Discard})
 	log.RegisterSink(out)
 	cfg.Node.Logger = log
-	m, err := openMember(context.Background(), cfg)
+	m, err := openLocal(context.Background(), cfg)
 	if err != nil {
 		return nil, err
 	}
-	at.Addrs = []string{m.Addr()}
-	for _, peer := range m.Status().Members {
-		at.Addrs = append(at.Addrs, peer.Addr)
-	}
+	at := m.location()
+	at.Dir = dir
 	out.send(message{Opened: &at})
 	return m, nil
 }

@@ -1,0 +1,169 @@
+package embedded
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"example.com/tenure"
+	"example.com/tenure/internal/httpapi"
+	"example.com/tenure/internal/input"
+	"example.com/tenure/internal/launch"
+	"example.com/tenure/internal/seats"
+	"example.com/tenure/internal/wire"
+	"example.com/tenure/node"
+)
+
+// Voters lets identical replicas choose which of them vote. The others are spares, which
+// take over when a voter stops or dies. The fleet can then scale and redeploy.
+//
+// These fields of Config.Node get defaults. Listen is the port of the first seed, on all
+// interfaces. Advertise has the host's IP address, and ID starts with the host's name. Dir
+// is NAME-data. LargestTTL is 30 s, or the holder's TTL if that is longer.
+type Voters struct {
+	// Name distinguishes this cluster from others that may receive its addresses.
+	Name string
+	// Seeds are HOST:PORT addresses of replicas, such as one DNS name for all of them. An item
+	// may be a list, or empty. Without seeds, the replica runs alone on loopback: it needs
+	// no [Replica.Init], and admits no other replica.
+	Seeds []string
+	// Count is the number of voters, 3 or 5. The default is 3.
+	Count int
+	// Domain optionally names the replica's host or zone. The votes then spread so that no
+	// domain has a majority, if the replicas allow that.
+	Domain string
+	// Insecure allows addresses beyond loopback without TLS. Anyone who connects then has
+	// every right.
+	Insecure bool
+}
+
+// The defaults of a replica without seeds. The address is also the CLI's default.
+const (
+	aloneID   = "r1"
+	aloneAddr = "127.0.0.1:7400"
+)
+
+// resolveVoters validates c.Voters, and fills in the defaults that need no network. It turns
+// a replica without seeds into one that lists only itself.
+func (c *Config) resolveVoters() (err error) {
+	v := *c.Voters
+	v.Domain = strings.TrimSpace(v.Domain)
+	v.Seeds, err = seats.ParseSeeds("voters.seeds", v.Seeds)
+	err = cmp.Or(seats.CheckName("voters.name", v.Name), err, seats.CheckCount("voters.count", v.Count), seats.CheckDomain("voters.domain", v.Domain))
+	switch {
+	case err != nil:
+		return err
+	case len(c.Node.Peers) > 0 || c.Node.Join != "" || c.Node.Nonvoter || c.Node.Storage != nil:
+		return &tenure.InvalidError{Field: "voters", Value: "set", Bound: "nil if the node has Peers, Join, Nonvoter or Storage"}
+	case c.Node.TLS == nil && input.WantsTLS(strings.Join(c.Voters.Seeds, ",")):
+		return &tenure.InvalidError{Field: "node.tls", Value: "nil", Bound: "set, because a seed starts with https"}
+	}
+	c.Node.Dir = cmp.Or(c.Node.Dir, v.Name+"-data")
+	c.Node.LargestTTL = cmp.Or(c.Node.LargestTTL, max(seats.DefaultLargestTTL, c.Holder.TTL))
+	if len(v.Seeds) == 0 {
+		return c.resolveAlone()
+	}
+	c.Voters = &v
+	c.Node.Listen = cmp.Or(c.Node.Listen, seats.DefaultListen(v.Seeds))
+	if err := wire.ValidateAddr("listen", c.Node.Listen, false); err != nil {
+		return err
+	}
+	for _, addr := range append([]string{c.Node.Listen}, v.Seeds...) {
+		if c.Node.TLS == nil && !v.Insecure && !seats.OnLoopback(addr) {
+			return &tenure.InvalidError{Field: "address", Value: strconv.Quote(addr), Bound: "on loopback without TLS: set Node.TLS, or Voters.Insecure in a private network"}
+		}
+	}
+	return nil
+}
+
+func (c *Config) resolveAlone() error {
+	c.Voters = nil
+	c.Node.ID = cmp.Or(c.Node.ID, aloneID)
+	c.Node.Listen = cmp.Or(c.Node.Listen, aloneAddr)
+	c.Node.Peers = []node.Peer{{ID: c.Node.ID, Addr: cmp.Or(c.Node.Advertise, c.Node.Listen)}}
+	if !seats.OnLoopback(c.Node.Listen, c.Node.Peers[0].Addr) {
+		return &tenure.InvalidError{Field: "voters.seeds", Value: "none", Bound: "at least one HOST:PORT for a replica beyond loopback"}
+	}
+	if seats.Used(c.Node.Dir) {
+		return &tenure.InvalidError{Field: "voters.seeds", Value: "none", Bound: fmt.Sprintf("at least one HOST:PORT, because %s belongs to a cluster with seeds", c.Node.Dir)}
+	}
+	return nil
+}
+
+// A seated is a node that votes while its replica has a seat.
+type seated struct {
+	*seats.Keeper
+	addr string
+}
+
+func openSeated(ctx context.Context, cfg Config) (seated, error) {
+	v := cfg.Voters
+	if cfg.Node.Advertise == "" {
+		cfg.Node.Advertise = seats.DefaultAdvertise(cfg.Node.Listen, v.Seeds)
+	}
+	if err := wire.ValidateAddr("advertise", cfg.Node.Advertise, true); err != nil {
+		return seated{}, err
+	}
+	cfg.Node.ID = cmp.Or(cfg.Node.ID, seats.DefaultID(cfg.Node.Advertise))
+	k, err := seats.Open(ctx, seats.Config{Name: v.Name, Seeds: v.Seeds, Count: v.Count, Domain: v.Domain, Node: cfg.Node, Terms: launch.Embedded})
+	return seated{k, cfg.Node.Advertise}, err
+}
+
+func (s seated) store() Cluster { return s.Client() }
+
+func (s seated) location() location { return location{ID: s.ID(), Addrs: []string{s.addr}} }
+
+// Ready returns nil if the replica reaches a leader, and votes or is not needed as a voter.
+// Use it as the readiness probe, so that a rollout waits for each new voter. The error says
+// what the replica waits for.
+func (r *Replica) Ready() error { return r.node.Ready() }
+
+// Init creates the cluster, as 'tenure init' does. It changes nothing if the cluster exists.
+//
+// Call it on one replica, on an operator's request, and never at every start: replicas that
+// cannot find each other would each create a cluster.
+func (r *Replica) Init(ctx context.Context) error {
+	_, err := r.node.Init(ctx)
+	return err
+}
+
+// HandOver starts to pass the replica's vote to a spare, and returns immediately. The replica
+// becomes unready, and keeps its leases. Call it when the shutdown starts, if the program then
+// finishes its work before [Replica.Close]. It does nothing with fixed peers.
+func (r *Replica) HandOver() { r.node.HandOver() }
+
+// Recover replaces a cluster with [Voters] that has lost its majority, as 'tenure recover'
+// does. The caller confirms that the lost voters will never run again: if they are only
+// partitioned, keys can have two owners.
+//
+// Every tenure ends, and later epochs are higher. Nothing is granted for the old cluster's
+// largest TTL. Forget marks that no surviving voter has are lost.
+func (r *Replica) Recover(ctx context.Context, options ...RecoverOption) error {
+	req := httpapi.RecoverRequest{OldClusterIsGone: true}
+	for _, option := range options {
+		req.OldCluster = cmp.Or(option.oldCluster, req.OldCluster)
+		req.LargestTTLMillis = cmp.Or(option.largestTTL.Milliseconds(), req.LargestTTLMillis)
+		req.EpochAbove = max(option.epochAbove, req.EpochAbove)
+	}
+	_, err := r.node.Recover(ctx, req)
+	return err
+}
+
+// A RecoverOption tells [Replica.Recover] what the running replicas may not know.
+type RecoverOption struct {
+	oldCluster string
+	largestTTL time.Duration
+	epochAbove uint64
+}
+
+// OldCluster states the lost cluster's ID, or "unknown". It is required if no replica knows it.
+func OldCluster(id string) RecoverOption { return RecoverOption{oldCluster: id} }
+
+// LargestTTL states the lost cluster's largest TTL. It is required if no replica knows it.
+func LargestTTL(ttl time.Duration) RecoverOption { return RecoverOption{largestTTL: ttl} }
+
+// EpochAbove states the highest epoch in the program's stores, in case the clock is wrong.
+func EpochAbove(epoch uint64) RecoverOption { return RecoverOption{epochAbove: epoch} }

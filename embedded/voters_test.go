@@ -1,0 +1,63 @@
+package embedded_test
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"example.com/tenure"
+	"example.com/tenure/embedded"
+	"example.com/tenure/internal/freeport"
+	"example.com/tenure/node"
+)
+
+func TestInvalidVoters(t *testing.T) {
+	local := []string{"127.0.0.1:1"}
+	for want, cfg := range map[string]embedded.Config{
+		"voters.name":       {Voters: &embedded.Voters{Name: "a/b", Seeds: local}},
+		"voters.count 4":    {Voters: &embedded.Voters{Name: "a", Seeds: local, Count: 4}},
+		"voters.domain":     {Voters: &embedded.Voters{Name: "a", Seeds: local, Domain: "a\nb"}},
+		`seeds "peers"`:     {Voters: &embedded.Voters{Name: "a", Seeds: []string{"peers"}}},
+		"Voters.Insecure":   {Voters: &embedded.Voters{Name: "a", Seeds: []string{"peers:1"}}},
+		"has Peers, Join":   {Voters: &embedded.Voters{Name: "a", Seeds: local}, Node: node.Config{Join: local[0]}},
+		"voters.seeds none": {Voters: &embedded.Voters{Name: "a", Seeds: []string{""}, Insecure: true}, Node: node.Config{Listen: ":1"}},
+	} {
+		if _, err := embedded.Open(t.Context(), cfg); !errors.Is(err, tenure.ErrInvalid) || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+}
+
+func TestAReplicaRunsAloneAndThenWithSeeds(t *testing.T) {
+	t.Parallel()
+	cfg := embedded.Config{Voters: &embedded.Voters{Name: "a"}, Node: node.Config{Listen: freeport.For(t), Dir: t.TempDir()}}
+	run := func() uint64 {
+		r, err := embedded.Open(t.Context(), cfg)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for deadline := time.Now().Add(time.Minute); r.Ready() != nil; time.Sleep(20 * time.Millisecond) {
+			if time.Now().After(deadline) {
+				t.Fatal(r.Ready())
+			}
+		}
+		lease, err := r.Holder().Acquire(t.Context(), "key")
+		if r.Recover(t.Context()) == nil {
+			t.Error("a working cluster was recovered")
+		}
+		if err := errors.Join(err, r.Init(t.Context()), r.Close()); err != nil {
+			t.Fatal(err)
+		}
+		return lease.Epoch()
+	}
+	alone := run()
+	cfg.Voters.Seeds = []string{cfg.Node.Listen}
+	if seated := run(); seated != alone+1 {
+		t.Errorf("epoch %d followed %d, so the cluster is another one", seated, alone)
+	}
+	cfg.Voters.Seeds = nil
+	if _, err := embedded.Open(t.Context(), cfg); !errors.Is(err, tenure.ErrInvalid) {
+		t.Errorf("without its seeds: %v", err)
+	}
+}
