@@ -35,6 +35,7 @@ func (o *Options) Parse(flags *flag.FlagSet, args []string) error {
 	later := flag.NewFlagSet("", flag.ContinueOnError)
 	later.Var((*input.Duration)(&o.SocketIdle), "socket-idle", "`duration` without a message after which a WebSocket does not wait for --grace")
 	o.declare(flags, later)
+	o.addClusterFlags(flags)
 	return flags.Parse(args)
 }
 
@@ -50,6 +51,8 @@ func Flags(flags *flag.FlagSet) *Options {
 // to get the later flags too.
 func (o *Options) AddFlags(flags *flag.FlagSet) {
 	own := flag.NewFlagSet("", flag.ContinueOnError)
+	o.defaultID = o.defaultID || o.ID == ""
+	o.defaultHTTP = o.defaultHTTP || o.HTTP == ""
 	own.StringVar(&o.ID, "id", cmp.Or(o.ID, defaultID), "`name` of this replica and its node")
 	own.StringVar(&o.HTTP, "http", cmp.Or(o.HTTP, defaultHTTP), "`HOST:PORT` on which the service listens")
 	own.StringVar(&o.Advertise, "advertise", o.Advertise, "`HOST:PORT` at which other replicas reach --http (default from --http or --peers)")
@@ -77,9 +80,11 @@ func (o *Options) AddFlags(flags *flag.FlagSet) {
 	o.defaultTimeout = o.ShutdownTimeout == 0
 	o.ShutdownTimeout = cmp.Or(o.ShutdownTimeout, defaultShutdownTimeout)
 	own.Var((*input.Duration)(&o.ShutdownTimeout), "shutdown-timeout", "`duration` that the whole shutdown may take; --grace adds to the default")
-	timeout := own.Lookup("shutdown-timeout")
-	timeout.Value = defaulted{timeout.Value.(flag.Getter), &o.defaultTimeout}
 	own.Var((*input.Duration)(&o.Grace), "grace", "`duration` for a tenant's running requests, streams and jobs to finish before a shutdown or a rebalancing moves it (at least 4s)")
+	for name, isDefault := range map[string]*bool{"id": &o.defaultID, "http": &o.defaultHTTP, "shutdown-timeout": &o.defaultTimeout} {
+		f := own.Lookup(name)
+		f.Value = defaulted{f.Value.(flag.Getter), isDefault}
+	}
 	own.BoolVar(&o.Verbose, "verbose", o.Verbose, "log at debug level")
 	own.BoolVar(&o.LogJSON, "log-json", o.LogJSON, "log in JSON")
 	o.declare(flags, own)

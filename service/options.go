@@ -30,6 +30,8 @@ const (
 	defaultNode            = "127.0.0.1:7501"
 	defaultAdmin           = "127.0.0.1:0"
 	defaultShutdownTimeout = 30 * time.Second
+
+	nodeDirPrefix = "node-"
 )
 
 // Options configure a replica. The zero value is a single replica on loopback, with
@@ -49,8 +51,19 @@ type Options struct {
 	// Peers lists the replicas that embed a voting node. Every other replica is a
 	// client of them. The default is this replica alone, at 127.0.0.1:7501.
 	Peers []node.Peer
+	// Seeds replaces Peers in a fleet that scales: the replicas then choose their voters. It has
+	// the HOST:PORT of some replicas' nodes, such as one DNS name for all. ID, HTTP and the
+	// node's addresses then have defaults that suit a container; see docs/guides/scaling.md.
+	Seeds []string
+	// Voters is the number of voters with Seeds, 3 or 5. The default is 3.
+	Voters int
+	// Domain names the replica's host or zone. With Seeds, the votes spread over the domains.
+	Domain string
+	// NodeAdvertise is the address at which other replicas reach the node, with Seeds. The
+	// default is NodeListen, with this host's IP address if that names no single interface.
+	NodeAdvertise string
 	// NodeListen is the address on which the node listens. The default is this
-	// replica's address in Peers.
+	// replica's address in Peers, or the port of the first seed.
 	NodeListen string
 	// Cluster lists standalone nodes, and replaces Peers.
 	Cluster []string
@@ -113,11 +126,17 @@ type Options struct {
 	variables   []string // the names that AddFlags has read
 	variableErr error
 
-	defaultTimeout bool // the user has not chosen ShutdownTimeout
+	nodeFlags node.Config // the fields that the node's flags set
+	tokens    string      // the file of --tokens
+
+	// These are true if the user has not chosen ShutdownTimeout, ID and HTTP.
+	defaultTimeout, defaultID, defaultHTTP bool
 }
 
 // resolve validates o and returns it with the defaults filled in. It creates nothing.
 func (o Options) resolve(name string) (Options, error) {
+	o.defaultID = strings.TrimSpace(o.ID) == "" || o.defaultID && o.ID == defaultID
+	o.defaultHTTP = o.HTTP == "" || o.defaultHTTP && o.HTTP == defaultHTTP
 	o.ID = cmp.Or(strings.TrimSpace(o.ID), defaultID)
 	o.Data = cmp.Or(o.Data, name+"-data")
 	o.defaultTimeout = o.ShutdownTimeout == 0 || o.defaultTimeout && o.ShutdownTimeout == defaultShutdownTimeout
@@ -126,10 +145,12 @@ func (o Options) resolve(name string) (Options, error) {
 		func() error { return cmp.Or(o.variableErr, checkName(name), checkID("--id", o.ID)) },
 		o.checkDurations,
 		func() error { return o.resolveTLS(name) },
+		o.resolveSeats,
 		o.resolveCluster,
 		o.checkNodeCertificate,
 		o.resolveAddresses,
 		o.resolveDirectories,
+		o.checkAlone,
 	} {
 		if err := step(); err != nil {
 			return o, err
@@ -180,6 +201,13 @@ func (o *Options) resolveTLS(name string) error {
 	} else if files != nil {
 		o.TLS.Credentials = files
 	}
+	if o.tokens != "" {
+		tokens, err := auth.ReadTokens(o.tokens)
+		if err != nil {
+			return fmt.Errorf("--tokens: %w", err)
+		}
+		o.TLS.Tokens = tokens
+	}
 	if o.TLS.Credentials == nil && (o.TLS.Migrate || o.TLS.Allow != nil || o.TLS.Tokens != nil) {
 		return errors.New("--allow, --tls-migrate and tokens require --tls-cert, --tls-key and --tls-ca")
 	}
@@ -211,7 +239,7 @@ func (o *Options) resolveCluster() (err error) {
 	if len(listed) > 0 && len(cluster) > 0 {
 		return errors.New("--peers and --cluster are mutually exclusive: replicas either embed the nodes or use standalone ones")
 	}
-	if len(listed)+len(cluster) == 0 {
+	if len(listed)+len(cluster) == 0 && !o.hasSeats() {
 		listed = []node.Peer{{ID: o.ID, Addr: defaultNode}}
 	}
 	o.Peers, o.Cluster = nil, nil
@@ -236,12 +264,12 @@ func (o *Options) resolveCluster() (err error) {
 	return nil
 }
 
-// nodeAddr returns this replica's address in Peers, or "" for a client.
+// nodeAddr returns the advertised address of this replica's node, or "" for a client.
 func (o *Options) nodeAddr() string {
 	if i := slices.IndexFunc(o.Peers, func(p node.Peer) bool { return p.ID == o.ID }); i >= 0 {
 		return o.Peers[i].Addr
 	}
-	return ""
+	return o.NodeAdvertise
 }
 
 // nodeAddrs returns the addresses of all nodes.
@@ -342,4 +370,6 @@ func (o *Options) resolveDirectories() (err error) {
 	return nil
 }
 
-func (o *Options) nodeDir() string { return filepath.Join(o.Data, "node-"+o.ID) }
+func (o *Options) nodeDir() string { return o.nodeDirOf(o.ID) }
+
+func (o *Options) nodeDirOf(id string) string { return filepath.Join(o.Data, nodeDirPrefix+id) }

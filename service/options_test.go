@@ -62,7 +62,7 @@ func TestDefaults(t *testing.T) {
 	must(t, err)
 	want := Options{
 		ID: "r1", HTTP: "127.0.0.1:8001", Admin: "127.0.0.1:0", Peers: []node.Peer{{ID: "r1", Addr: "127.0.0.1:7501"}}, NodeListen: "127.0.0.1:7501",
-		Bootstrap: "auto", Data: "notes-data", Store: filepath.Join("notes-data", "store"), ShutdownTimeout: 30 * time.Second, defaultTimeout: true,
+		Bootstrap: "auto", Data: "notes-data", Store: filepath.Join("notes-data", "store"), ShutdownTimeout: 30 * time.Second, defaultTimeout: true, defaultID: true, defaultHTTP: true,
 	}
 	fromFlags.variables = nil
 	if !reflect.DeepEqual(fromFlags, want) || !reflect.DeepEqual(zero, want) {
@@ -105,7 +105,6 @@ func TestVariables(t *testing.T) {
 	r.options, _ = resolved()
 	r.options.Logger = hclog.New(&hclog.LoggerOptions{Output: &log})
 	r.openLogs()
-	r.logOptions()
 	r.log.Flush(time.Minute)
 	if !strings.Contains(log.String(), "TENURE_BOOTSTRAPP") {
 		t.Errorf("a misspelled variable: logged %q", &log)

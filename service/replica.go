@@ -7,7 +7,8 @@
 //	err = r.Serve(ctx, mux)
 //
 // The replicas in [Options.Peers] embed a voting node. Every other replica is a
-// client, so scaling never changes the cluster's membership.
+// client, so scaling never changes the cluster's membership. With [Options.Seeds], all
+// replicas are identical and choose their voters.
 //
 // The package has no global state, and each of its parts can be used without it.
 package service
@@ -37,14 +38,13 @@ import (
 	"example.com/tenure/internal/fleet/httpproxy"
 	"example.com/tenure/internal/fleet/link"
 	"example.com/tenure/internal/fleet/task"
+	"example.com/tenure/internal/launch"
 	"example.com/tenure/internal/logqueue"
+	"example.com/tenure/internal/seats"
 	"example.com/tenure/internal/settings"
 	"example.com/tenure/internal/sqlitehook"
 	"example.com/tenure/node"
 )
-
-// maxVoters is the size above which more voters only slow the cluster down.
-const maxVoters = 7
 
 // A Replica is one process of a service. Call [Join] and then [Replica.Serve], once each.
 type Replica struct {
@@ -53,7 +53,9 @@ type Replica struct {
 	log     *logqueue.Logger // the replica's lifecycle
 	partLog hclog.Logger     // for the node and the fleet
 
-	node     *node.Node // nil on a client
+	embedded embeddedNode // one of the next two, or nil on a client
+	node     *node.Node
+	seats    *seats.Keeper
 	cluster  *client.Client
 	location *durable.Location
 	store    *durable.Store
@@ -146,18 +148,19 @@ func (r *Replica) openLogs() {
 		if o.Verbose {
 			level = hclog.Debug
 		}
-		return cmp.Or(o.Logger, hclog.New(&hclog.LoggerOptions{Name: r.name, Level: level, JSONFormat: o.LogJSON, Exclude: isFirstElection}))
+		return cmp.Or(o.Logger, hclog.New(&hclog.LoggerOptions{Name: r.name, Level: level, JSONFormat: o.LogJSON}))
 	}
 	r.log, r.partLog = logqueue.New(logger(hclog.Info)), logger(hclog.Warn)
 	o.Logger = r.log
+	for _, miss := range settings.NearMisses(os.Environ(), o.variables) {
+		r.log.Warn("ignoring an unknown environment variable", "name", miss.Name, "similar", miss.Meant)
+	}
 	if files, ok := o.TLS.Credentials.(*auth.FileSet); ok && o.TLSCert != "" {
 		files.Warn = func(err error) { r.log.Warn("keeping the previous certificates", "error", err) }
 	}
-}
-
-// isFirstElection matches Raft's warning about the election that every new cluster needs.
-func isFirstElection(_ hclog.Level, message string, args ...any) bool {
-	return message == "heartbeat timeout reached, starting election" && len(args) > 1 && fmt.Sprint(args[1]) == ""
+	if o.tokens != "" {
+		o.TLS.Tokens.Warn = func(err error) { r.log.Warn("cannot reload --tokens", "error", err) }
+	}
 }
 
 // open binds all ports before it creates the node's directory.
@@ -169,6 +172,9 @@ func (r *Replica) open(ctx context.Context) (err error) {
 	}
 	_, port, _ := net.SplitHostPort(r.listener.Addr().String())
 	o.Advertise = cmp.Or(o.Advertise, net.JoinHostPort(o.advertisedHost(), port))
+	public := node.Config{Listen: o.HTTP, Network: o.Network, Logger: r.log}
+	peers := append(o.nodeAddrs(), o.Seeds...)
+	r.background.Go(func() { launch.WarnOfLoopback(r.alive, public, "--http", peers) })
 	o.HTTP = r.listener.Addr().String()
 	admin, err := net.Listen("tcp", o.Admin)
 	if err != nil {
@@ -177,64 +183,7 @@ func (r *Replica) open(ctx context.Context) (err error) {
 	o.Admin = admin.Addr().String()
 	r.serveAdmin(admin)
 
-	// A voter uses a client too, so that it can hand its tenants over if its node fails.
-	if r.cluster, err = client.Dial(client.Config{Addrs: o.nodeAddrs(), TLS: o.tls(), Network: o.Network}); err != nil {
-		return err
-	}
-	r.logOptions()
-	if o.nodeAddr() == "" {
-		return nil
-	}
-	if o.Network == nil || o.Network == node.TCP() {
-		l, err := net.Listen("tcp", o.NodeListen)
-		if err != nil {
-			return fmt.Errorf("--node-listen, or this replica's address in --peers: %w", err)
-		}
-		_ = l.Close() // the node listens only after it has created its directory
-	}
-	cfg := node.Config{
-		ID: o.ID, Listen: o.NodeListen, Advertise: o.nodeAddr(), Peers: o.Peers, Dir: o.nodeDir(),
-		ManualBootstrap: o.Bootstrap == "manual", TLS: o.tls(), Network: o.Network, Logger: r.partLog,
-	}
-	if o.ConfigureNode != nil {
-		o.ConfigureNode(&cfg)
-	}
-	if r.node, err = node.Open(ctx, cfg); err != nil {
-		return fmt.Errorf("start the node in --data: %w", err)
-	}
-	r.AddMetrics(r.node.WriteMetrics)
-	r.background.Go(func() {
-		select {
-		case <-r.node.Done():
-			r.fail(fmt.Errorf("node %s stopped: %w", o.ID, r.node.Err()))
-		case <-r.alive.Done():
-		}
-	})
-	return nil
-}
-
-// logOptions logs what is valid in the options, but may be a mistake.
-func (r *Replica) logOptions() {
-	o := &r.options
-	for _, miss := range settings.NearMisses(os.Environ(), o.variables) {
-		r.log.Warn("ignoring an unknown environment variable", "name", miss.Name, "similar", miss.Meant)
-	}
-	if listed := settings.OtherCase(o.ID, o.Peers); listed != "" {
-		r.log.Warn("--id and an ID in --peers differ only in case, so this replica does not vote", "id", o.ID, "listed", listed)
-	}
-	voters := len(o.Peers)
-	if voters > 0 && o.nodeAddr() == "" {
-		r.log.Info("this replica is a client and does not vote, because --peers does not list it", "id", o.ID)
-	}
-	if voters > 0 && voters%2 == 0 {
-		r.log.Warn("--peers lists an even number of voters, which tolerate no more failures than one voter fewer", "voters", voters)
-	}
-	if voters > maxVoters {
-		r.log.Warn("--peers lists so many voters that every commit is slower; list three or five, and run the other replicas as clients", "voters", voters)
-	}
-	if o.Bootstrap == "auto" && o.nodeAddr() != "" && !settings.IsLoopback(o.nodeAddr()) {
-		r.log.Warn("voters that all start without their data will create a second cluster; set --bootstrap manual in production")
-	}
+	return r.openCluster(ctx)
 }
 
 // during returns a context that is also cancelled when the replica must exit.
@@ -272,6 +221,11 @@ func Join[T any](ctx context.Context, r *Replica, cfg fleet.Config[T]) (*fleet.F
 		cfg.Transport = transportOn(o.Network)
 	}
 	r.indirect = cfg.Transport != nil && cfg.TLS == nil && !httpproxy.Direct(cfg.Transport, cfg.Addr)
+	var repair *alarmRepair
+	if r.seats != nil && cfg.Alarm != nil && cfg.Open != nil {
+		repair = &alarmRepair{Replica: r}
+		guardOpen(repair, &cfg)
+	}
 	ctx, cancel := r.during(ctx)
 	defer cancel()
 	f, err := fleet.Join(alarm.WithReady(link.WithListener(ctx), r.serving.Done()), cfg)
@@ -282,6 +236,11 @@ func Join[T any](ctx context.Context, r *Replica, cfg fleet.Config[T]) (*fleet.F
 	r.AddMetrics(f.WriteMetrics)
 	o.Grace = cfg.Grace
 	r.allowForGrace()
+	if repair != nil {
+		if err := repair.start(ctx); err != nil {
+			return nil, err
+		}
+	}
 	if cfg.Alarm != nil {
 		warn := time.AfterFunc(10*time.Second, func() { r.log.Warn("no alarm runs until the program calls Serve") })
 		context.AfterFunc(r.serving, func() { warn.Stop() })
@@ -335,11 +294,11 @@ func (r *Replica) closeAll() error {
 	}
 	r.background.Wait()
 	errs = append(errs, r.location.Close())
-	if r.cluster != nil {
+	if r.cluster != nil && r.seats == nil { // a keeper needs its client until it is closed
 		errs = append(errs, r.cluster.Close())
 	}
-	if r.node != nil {
-		errs = append(errs, r.node.Close())
+	if r.embedded != nil {
+		errs = append(errs, r.embedded.Close())
 	}
 	r.log.Flush(time.Second)
 	return errors.Join(errs...)

@@ -27,6 +27,7 @@ import (
 	"example.com/tenure/fleet"
 	"example.com/tenure/holder"
 	"example.com/tenure/internal/freeport"
+	"example.com/tenure/internal/launch"
 	"example.com/tenure/internal/longtest"
 	"example.com/tenure/node"
 )
@@ -320,7 +321,9 @@ func TestWarnings(t *testing.T) {
 			r.options.Peers = append(r.options.Peers, node.Peer{ID: fmt.Sprint("r", i), Addr: fmt.Sprint(test.host, ":", i+1)})
 		}
 		r.openLogs()
-		r.logOptions()
+		cfg := r.nodeConfig()
+		cfg.Logger = r.log
+		launch.Service.CheckPeers(cfg)
 		r.log.Flush(time.Minute)
 		if got := log.String(); !strings.Contains(got, test.want) || test.want == "" && got != "" {
 			t.Errorf("%+v: logged %q", test, got)

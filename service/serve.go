@@ -15,9 +15,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"example.com/tenure"
-	"example.com/tenure/holder"
 	"example.com/tenure/internal/fleet/keys"
-	"example.com/tenure/internal/logqueue"
 )
 
 const (
@@ -62,7 +60,7 @@ func (r *Replica) Serve(ctx context.Context, handler http.Handler) error {
 
 	running, cancel := r.during(ctx)
 	defer cancel()
-	sweeps := sweeper{r.store, r.name + "/sweep", holder.Config{Store: r.cluster, Replica: r.options.ID, TTL: r.options.TTL, Logger: logqueue.New(r.partLog), DisableLifeline: true}}
+	sweeps := sweeper{r.store, r.name + "/sweep", r.choreHolder()}
 	r.background.Go(func() { sweeps.run(running) })
 	<-running.Done()
 	cause := context.Cause(r.alive)
@@ -125,7 +123,10 @@ func closeUnusedAtShutdown(server *http.Server) {
 func (r *Replica) shutDown(server *http.Server, cause error) error {
 	ctx, cancel := context.WithTimeout(context.Background(), r.options.drainTimeout())
 	defer cancel()
-	var drainErr, stopErr error
+	var drainErr, stopErr, voteErr error
+	if r.seats != nil {
+		r.seats.HandOver() // now, because SIGKILL may interrupt the drain
+	}
 	if r.canHandOver(cause) {
 		time.Sleep(r.options.ShutdownDelay)
 		drainErr = r.fleet.Drain(ctx)
@@ -138,13 +139,16 @@ func (r *Replica) shutDown(server *http.Server, cause error) error {
 	}
 	_ = server.Close() // its only error is from the listener
 	_ = r.closeFleet() // close reports its error
+	if r.seats != nil {
+		voteErr = r.seats.AwaitHandOver(ctx)
+	}
 	if r.node != nil && r.node.Err() == nil {
 		r.awaitOtherDrains(ctx)
 		if endsQuorum(r.node.Status()) {
 			r.log.Warn("this voter's exit ends the quorum; no tenant is served until a majority of the voters runs again", "id", r.options.ID)
 		}
 	}
-	return errors.Join(drainErr, stopErr, r.close())
+	return errors.Join(drainErr, stopErr, voteErr, r.close())
 }
 
 // canHandOver reports whether the replica may keep serving while its tenants move.

@@ -88,8 +88,8 @@ func (r *Replica) await(ctx context.Context, d dependency) error {
 
 // checkCluster includes a voter's own node, or a rollout would stop the next voter too early.
 func (r *Replica) checkCluster(ctx context.Context) error {
-	if r.node != nil {
-		if err := r.node.Ready(); err != nil {
+	if r.embedded != nil {
+		if err := r.embedded.Ready(); err != nil {
 			return err
 		}
 	}

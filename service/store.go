@@ -9,6 +9,7 @@ import (
 	"example.com/tenure"
 	"example.com/tenure/durable"
 	"example.com/tenure/holder"
+	"example.com/tenure/internal/logqueue"
 	"example.com/tenure/lock"
 )
 
@@ -28,11 +29,22 @@ func (r *Replica) watchBinding() {
 			sleep(r.alive, time.Second)
 			continue
 		}
-		ctx, cancel := context.WithTimeout(r.alive, storeTimeout)
-		if err := r.store.Bind(ctx, r.cluster, r.name); err != nil {
+		if err := r.bindAgain(); err != nil {
 			r.fail(fmt.Errorf("%w: --store %s: %w", errStoreChanged, r.storeName(), err))
 		}
+	}
+}
+
+// bindAgain outlasts the wait of a recovered cluster, which may have lost the record.
+func (r *Replica) bindAgain() error {
+	for {
+		ctx, cancel := context.WithTimeout(r.alive, storeTimeout)
+		err := r.store.Bind(ctx, r.cluster, r.name)
 		cancel()
+		waiting := errors.Is(err, tenure.ErrHeld) || errors.Is(err, tenure.ErrUnavailable)
+		if r.seats == nil || !waiting || !sleep(r.alive, time.Second) {
+			return err
+		}
 	}
 }
 
@@ -48,7 +60,7 @@ func (s sweeper) run(ctx context.Context) {
 	for {
 		wait, err := s.untilDue(ctx)
 		if err == nil && wait <= 0 {
-			wait, err = sweepRetry, s.sweep(ctx)
+			wait, err = sweepRetry, withLock(ctx, s.holder, s.key, s.sweep)
 		}
 		if err != nil && ctx.Err() == nil && !errors.Is(err, tenure.ErrHeld) {
 			s.holder.Logger.Warn("cannot sweep the store; leftover objects remain", "error", err)
@@ -72,8 +84,14 @@ func (s sweeper) untilDue(ctx context.Context) (time.Duration, error) {
 	return time.Until(last.Add(sweepInterval)), err
 }
 
-func (s sweeper) sweep(ctx context.Context) error {
-	h, err := holder.New(s.holder)
+// choreHolder configures a holder for work that one replica does for the whole fleet.
+func (r *Replica) choreHolder() holder.Config {
+	return holder.Config{Store: r.cluster, Replica: r.options.ID, TTL: r.options.TTL, Logger: logqueue.New(r.partLog), DisableLifeline: true}
+}
+
+// withLock calls f under a lock, unless another replica has it.
+func withLock(ctx context.Context, cfg holder.Config, key string, f func(locked context.Context) error) error {
+	h, err := holder.New(cfg)
 	if err != nil {
 		return err
 	}
@@ -82,10 +100,14 @@ func (s sweeper) sweep(ctx context.Context) error {
 		defer cancel()
 		_ = h.Close(ctx)
 	}()
-	locked, _, err := lock.New(h).TryLock(ctx, s.key)
+	locked, _, err := lock.New(h).TryLock(ctx, key)
 	if err != nil {
 		return err
 	}
+	return f(locked)
+}
+
+func (s sweeper) sweep(locked context.Context) error {
 	if wait, err := s.untilDue(locked); err != nil || wait > 0 { // another replica has just finished
 		return err
 	}

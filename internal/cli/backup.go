@@ -183,13 +183,7 @@ func prepareRestore(c *call) action {
 	largest := c.duration("largest-ttl", "the old cluster's largest TTL, if it was raised after the backup", -1, func(ttl time.Duration) error {
 		return tenure.ValidateTTL(ttl, tenure.MaxTTL)
 	})
-	var above uint64
-	c.text(flagRow{name: "epoch-above", value: "N", usage: "start epochs above N, the highest in your stores; needed if the clock is wrong"}, func(text string) (err error) {
-		if above, err = strconv.ParseUint(strings.TrimSpace(text), 10, 64); err != nil {
-			return invalid("epoch-above", strconv.Quote(text), fmt.Sprintf("from 1 to %d", uint64(tenure.MaxEpoch)))
-		}
-		return tenure.ValidateEpoch(above)
-	})
+	above := c.epochAbove()
 	secure := c.tls()
 	c.afterwards(func() error {
 		if !*gone {
@@ -205,7 +199,7 @@ func prepareRestore(c *call) action {
 			return err
 		}
 		restored, err := node.Restore(ctx, f, node.RestoreConfig{
-			ID: *id, Dir: *data, EpochAbove: above, LargestTTL: max(*largest, 0), HoldersStopped: *stopped, TLS: orNil(secure),
+			ID: *id, Dir: *data, EpochAbove: *above, LargestTTL: max(*largest, 0), HoldersStopped: *stopped, TLS: orNil(secure),
 		})
 		stop()
 		if err != nil {
@@ -216,4 +210,16 @@ Changes acknowledged after %s are lost. Every new epoch is above %d.
 Start the node with: tenure serve --id %s --data %s ...
 Other nodes join it with empty data directories. No key is granted for %v after it starts.`, *data, *id, restored.ClusterID, restored.Backup.TakenAt.Format(time.RFC3339), restored.EpochBase, *id, input.ShellQuote(*data), restored.Window)
 	}
+}
+
+// epochAbove declares --epoch-above.
+func (c *call) epochAbove() *uint64 {
+	var above uint64
+	c.text(flagRow{name: "epoch-above", value: "N", usage: "start epochs above N, the highest in your stores; needed if the clock is wrong"}, func(text string) (err error) {
+		if above, err = strconv.ParseUint(strings.TrimSpace(text), 10, 64); err != nil {
+			return invalid("epoch-above", strconv.Quote(text), fmt.Sprintf("from 1 to %d", uint64(tenure.MaxEpoch)))
+		}
+		return tenure.ValidateEpoch(above)
+	})
+	return &above
 }

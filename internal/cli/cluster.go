@@ -46,6 +46,12 @@ func (c *call) status(s httpapi.Status) error {
 		{"KEYS", fmt.Sprintf("%d, %d of them held", s.Records, s.Held)},
 		{"WAITING", strconv.Itoa(s.Waiting)},
 	}}
+	if s.Role == httpapi.RoleSpare && s.Seats != nil { // it has no log and no keys
+		t.rows = append(t.rows[:3], []string{"CLUSTER", s.Seats.ClusterID})
+		s.FormatVersion = 0
+		s.KeyQuota = 0
+	}
+	t.rows = append(t.rows, seatRows(s.Seats)...)
 	if s.FormatVersion != 0 {
 		t.rows = append(t.rows, []string{"FORMAT", fmt.Sprint(s.FormatVersion)}, []string{"FLOOR", s.Floor})
 	}

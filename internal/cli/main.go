@@ -135,7 +135,7 @@ func commandGroups() []commandGroup {
 		{"Find owners", []verb{getVerb, listVerb, watchVerb, historyVerb}},
 		{"Run services and manage their tenants", []verb{hostVerb, fleetVerb, dataVerb}},
 		{"Operate the cluster", []verb{statusVerb, membersVerb, joinVerb, removeVerb, transferVerb, clusterVerb, pruneVerb, finalizeVerb}},
-		{"Back up and recover the cluster (for tenant data, see 'tenure help data')", []verb{backupVerb, inspectVerb, restoreVerb}},
+		{"Back up and recover the cluster (for tenant data, see 'tenure help data')", []verb{backupVerb, inspectVerb, restoreVerb, recoverVerb}},
 		{"Other commands", []verb{completionVerb, versionVerb}},
 	}
 }

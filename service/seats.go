@@ -1,0 +1,102 @@
+package service
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"strings"
+
+	"example.com/tenure/internal/input"
+	"example.com/tenure/internal/seats"
+)
+
+// hasSeats reports whether the replicas choose their voters.
+func (o *Options) hasSeats() bool { return len(o.Seeds) > 0 }
+
+// resolveSeats validates the options of voter seats, and fills in the defaults that let
+// every replica have the same command line.
+func (o *Options) resolveSeats() (err error) {
+	written := input.Split(strings.Join(o.Seeds, ","))
+	o.Seeds, err = seats.ParseSeeds("--seeds", written)
+	o.Domain = strings.TrimSpace(o.Domain)
+	for _, seed := range written {
+		err = cmp.Or(err, o.checkPlainText("--seeds", seed))
+	}
+	switch err = cmp.Or(err, seats.CheckCount("--voters", o.Voters), seats.CheckDomain("--failure-domain", o.Domain)); {
+	case err != nil:
+		return err
+	case (o.hasSeats() || o.Voters != 0) && len(o.Peers)+len(o.Cluster) > 0:
+		return errors.New("--seeds and --voters cannot be combined with --peers or --cluster: the replicas either choose their voters or have fixed ones")
+	case !o.hasSeats() && o.NodeAdvertise != "":
+		return invalid("--node-advertise", o.NodeAdvertise, "omitted without --seeds: a fixed voter advertises its address in --peers")
+	case !o.hasSeats():
+		return nil
+	}
+	o.NodeListen, err = o.listenAddr("--node-listen", cmp.Or(o.NodeListen, seats.DefaultListen(o.Seeds)))
+	if err != nil {
+		return err
+	}
+	o.NodeAdvertise, err = o.dialAddr("--node-advertise", o.advertisedNode())
+	if err != nil {
+		return err
+	}
+	if o.defaultHTTP && !seats.OnLoopback(o.NodeAdvertise) {
+		_, port, _ := net.SplitHostPort(defaultHTTP)
+		o.HTTP = ":" + port
+	}
+	if !o.defaultID {
+		return nil
+	}
+	switch stored := o.storedIDs(); len(stored) {
+	case 0:
+		o.ID = seats.DefaultID(o.NodeAdvertise)
+	case 1: // the host's name may have changed since
+		o.ID = stored[0]
+	default:
+		return fmt.Errorf("--data %s has the nodes of %s: set --id, or give each replica its own directory", o.Data, strings.Join(stored, " and "))
+	}
+	return nil
+}
+
+// advertisedNode returns NodeAdvertise or its default.
+func (o *Options) advertisedNode() string {
+	if o.NodeAdvertise != "" {
+		return o.NodeAdvertise
+	}
+	listenHost, port, _ := net.SplitHostPort(o.NodeListen)
+	host, _, _ := net.SplitHostPort(input.TrimAddr(o.Advertise))
+	if host != "" && (listenHost == "" || net.ParseIP(listenHost).IsUnspecified()) {
+		return net.JoinHostPort(host, port)
+	}
+	return seats.DefaultAdvertise(o.NodeListen, o.Seeds)
+}
+
+// storedIDs returns the IDs of the nodes in the data directory.
+func (o *Options) storedIDs() (ids []string) {
+	dir, _ := input.Path("--data", o.Data) // resolveDirectories reports the error
+	entries, _ := os.ReadDir(dir)
+	for _, entry := range entries {
+		if id, ok := strings.CutPrefix(entry.Name(), nodeDirPrefix); ok && checkID("--data", id) == nil {
+			ids = append(ids, id)
+		}
+	}
+	return ids
+}
+
+// checkAlone keeps a replica whose seeds are missing by mistake from creating its own cluster.
+func (o *Options) checkAlone() error {
+	if len(o.Peers) != 1 {
+		return nil
+	}
+	if o.Voters != 0 && !seats.OnLoopback(o.HTTP, o.NodeListen) {
+		return invalid("--seeds", "", "at least one HOST:PORT for a replica with --voters beyond loopback")
+	}
+	for _, id := range o.storedIDs() {
+		if dir := o.nodeDirOf(id); seats.Used(dir) {
+			return invalid("--seeds", "", fmt.Sprintf("at least one HOST:PORT, because %s belongs to a cluster with seeds", dir))
+		}
+	}
+	return nil
+}
