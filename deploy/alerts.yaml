@@ -28,6 +28,28 @@ groups:
         annotations:
           summary: "One more node failure stops the cluster"
           todo: "Restart or replace the unreachable node."
+      # Spares report this even if no voter is left.
+      - alert: TenureVotersLost
+        expr: max by (job) (tenure_seats_connected) == 0
+        for: 15s
+        labels: {severity: critical}
+        annotations:
+          summary: "No replica reaches a leader, so leases cannot be granted or renewed"
+          todo: "'tenure status' gives the command that creates or recovers the cluster. See docs/guides/scaling.md."
+      - alert: TenureSeatsVacant
+        expr: max by (job) (tenure_seats_held) < min by (job) (tenure_seats)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Only {{ $value }} replicas hold a voter seat"
+          todo: "Run more replicas, or read in their logs why they cannot join."
+      - alert: TenureVotersConcentrated
+        expr: min by (job) (tenure_seats_concentrated) == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "One failure domain has a majority of the votes, so its loss stops the cluster"
+          todo: "Run replicas in at least three domains. 'tenure status' names the domain."
       - alert: TenureUnsettled
         expr: changes(tenure_term[10m]) > 4
         labels: {severity: warning}
@@ -40,7 +62,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Goroutines of {{ $labels.instance }} waited {{ $value | humanizeDuration }} for a CPU"
-          todo: "Limit how many goroutines compute at a time, or run the node in a child process. See docs/operations/troubleshooting.md."
+          todo: "Limit how many goroutines compute at a time. Package embedded can run the node in a child process; a service has MaxRunning and --cluster. See docs/operations/troubleshooting.md."
       # Healthy nodes report this while the holder's own process cannot be scraped.
       - alert: TenureHolderStarved
         expr: sum by (job) (increase(tenure_lifeline_requests_total[5m])) > 0

@@ -33,6 +33,10 @@ tenure_term 2
 tenure_disk_write_seconds_sum 1
 tenure_disk_write_seconds_count 1000
 tenure_disk_stalled 0
+tenure_seats 3
+tenure_seats_held 3
+tenure_seats_connected 1
+tenure_seats_concentrated 0
 tenure_commit_index 50000
 tenure_applied_index 50000
 tenure_certificate_expiry_timestamp_seconds 4e9
@@ -65,18 +69,21 @@ tenure_peer_round_trip_duration_seconds_bucket{le="+Inf"} 1
 `
 
 var troubles = map[string]string{
-	"TenureNotReady":        "tenure_ready 0",
-	"TenureNoLeader":        "tenure_has_leader 0",
-	"TenureNoNodeMayFail":   "tenure_voters_reachable 2",
-	"TenureUnsettled":       "tenure_term %d", // rises
-	"TenureDiskSlow":        "tenure_disk_stalled 1",
-	"TenureBehind":          "tenure_applied_index 100",
-	"TenureCertificateEnds": "tenure_certificate_expiry_timestamp_seconds 1.7e9",
-	"TenureNoBackup":        "tenure_last_backup_timestamp_seconds 1.7e9",
-	"TenureLeaseNearlyLost": "tenure_holder_least_ttl_left_ratio 0.1",
-	"TenureProcessStarved":  "tenure_scheduler_delay_seconds 0.3",
-	"TenureHolderStarved":   "tenure_lifeline_requests_total %d",
-	"TenureGatesClosed":     "tenure_holder_fenced_leases 1",
+	"TenureNotReady":           "tenure_ready 0",
+	"TenureNoLeader":           "tenure_has_leader 0",
+	"TenureNoNodeMayFail":      "tenure_voters_reachable 2",
+	"TenureUnsettled":          "tenure_term %d", // rises
+	"TenureVotersLost":         "tenure_seats_connected 0",
+	"TenureSeatsVacant":        "tenure_seats_held 2",
+	"TenureVotersConcentrated": "tenure_seats_concentrated 1",
+	"TenureDiskSlow":           "tenure_disk_stalled 1",
+	"TenureBehind":             "tenure_applied_index 100",
+	"TenureCertificateEnds":    "tenure_certificate_expiry_timestamp_seconds 1.7e9",
+	"TenureNoBackup":           "tenure_last_backup_timestamp_seconds 1.7e9",
+	"TenureLeaseNearlyLost":    "tenure_holder_least_ttl_left_ratio 0.1",
+	"TenureProcessStarved":     "tenure_scheduler_delay_seconds 0.3",
+	"TenureHolderStarved":      "tenure_lifeline_requests_total %d",
+	"TenureGatesClosed":        "tenure_holder_fenced_leases 1",
 
 	"TenureKeyQuotaNearlyFull":      "tenure_keys 81",
 	"TenureFleetTenantsUnserved":    `tenure_fleet_tenants_unserved{fleet="f"} 1`,

@@ -1,0 +1,3 @@
+FROM scratch
+COPY bin/ /bin/
+ENTRYPOINT ["counter"]

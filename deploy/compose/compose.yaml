@@ -1,0 +1,18 @@
+# examples/counter as a fleet of any size on one host. docs/guides/scaling.md has the commands.
+name: counter
+services:
+  counter:
+    build: .
+    command:
+      - --seeds=counter:7400 # Docker resolves the service's name to all its containers
+      - --data=/data
+      - --store=/store
+      - --insecure-listen-beyond-loopback # only this host and these containers reach the network
+    ports: ["127.0.0.1::8001"]
+    volumes:
+      - /data # one volume per container, which a re-created container keeps
+      - store:/store
+    restart: unless-stopped
+    stop_grace_period: 35s # more than --shutdown-timeout; the default is 10s
+volumes:
+  store:
