@@ -38,6 +38,7 @@ type process struct {
 	settings
 	cmd   *exec.Cmd
 	began time.Time
+	pid   int // of the replica once it is ready; under lastwill, cmd is its parent
 }
 
 func newFleet(t *testing.T, child bool) *fleet {
@@ -142,7 +143,12 @@ func (f *fleet) awaitReady() {
 	f.Helper()
 	for _, p := range f.running {
 		f.await(p.Name+" is ready", func(events []event) bool {
-			return slices.ContainsFunc(events, func(e event) bool { return e.Kind == "ready" && e.Replica == p.Name && e.At.After(p.began) })
+			for _, e := range events {
+				if e.Kind == "ready" && e.Replica == p.Name && e.At.After(p.began) {
+					p.pid = e.PID
+				}
+			}
+			return p.pid != 0
 		})
 	}
 }
@@ -219,7 +225,7 @@ func (f *fleet) signal(sig syscall.Signal, processes ...*process) {
 	f.running = f.others(processes...)
 	for _, p := range processes {
 		fmt.Fprintln(f.log, time.Now().Format(time.StampMilli), "TEST:", sig, p.Name)
-		p.cmd.Process.Signal(sig)
+		syscall.Kill(cmp.Or(p.pid, p.cmd.Process.Pid), sig)
 	}
 	for _, p := range processes {
 		if err := p.cmd.Wait(); err != nil && sig != syscall.SIGKILL {
@@ -247,7 +253,7 @@ func (f *fleet) verify() {
 	for _, key := range sharedKeys {
 		events := slices.DeleteFunc(f.events(), func(e event) bool { return e.Key != key })
 		stored := make(map[string]bool)
-		_, err := store.Replay(f.Context(), key, durable.Options{Apply: func(_ uint64, record []byte) error {
+		_, err := store.Replay(f.Context(), key, durable.Options{Reset: func() error { return nil }, Apply: func(_ uint64, record []byte) error {
 			stored[string(record)] = true
 			return nil
 		}})

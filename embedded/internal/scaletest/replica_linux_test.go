@@ -42,6 +42,7 @@ type settings struct {
 type event struct {
 	Kind      string // "ready", "write", "release" or "failure"
 	Replica   string
+	PID       int
 	Key, Text string
 	Epoch     uint64
 	At, Fence time.Time
@@ -120,7 +121,7 @@ func (s settings) main() {
 			}
 		})
 	}
-	s.record(event{Kind: "ready", At: time.Now()})
+	s.record(event{Kind: "ready", PID: os.Getpid(), At: time.Now()})
 	for ; ctx.Err() == nil; time.Sleep(100 * time.Millisecond) {
 		s.check(r.Err())
 		for _, acquired := range own {
