@@ -9,7 +9,14 @@ import (
 	"example.com/tenure/lock"
 )
 
-func report(ctx context.Context, locks *lock.Locks, write func(ctx context.Context, token uint64) error) error {
+// A reportStore refuses a Seal or a Write with a lower token than the highest that it has seen.
+type reportStore interface {
+	Seal(ctx context.Context, token uint64) error
+	Read(ctx context.Context) (string, error)
+	Write(ctx context.Context, token uint64, text string) error
+}
+
+func addToReport(ctx context.Context, locks *lock.Locks, store reportStore, line string) error {
 	ctx, unlock, err := locks.Lock(ctx, "reports/2026-12") // waits for its turn
 	if err != nil {
 		return err
@@ -19,7 +26,28 @@ func report(ctx context.Context, locks *lock.Locks, write func(ctx context.Conte
 	if err != nil {
 		return err
 	}
-	return write(ctx, token) // ctx ends if the lock is lost
+	if err := store.Seal(ctx, token); err != nil { // locks out former holders, before the read
+		return err
+	}
+	text, err := store.Read(ctx)
+	if err != nil {
+		return err
+	}
+	return store.Write(ctx, token, text+line)
+}
+
+type printingStore struct{}
+
+func (printingStore) Read(context.Context) (string, error) { return "a", nil }
+
+func (printingStore) Seal(_ context.Context, token uint64) error {
+	_, err := fmt.Println("sealing with token", token)
+	return err
+}
+
+func (printingStore) Write(_ context.Context, token uint64, text string) error {
+	_, err := fmt.Println("writing", text, "with token", token)
+	return err
 }
 
 // A scheduler is asynq's: *asynq.Scheduler and *asynq.PeriodicTaskManager.
@@ -54,14 +82,12 @@ func Example_lock() {
 	h, _ := holder.New(holder.Config{Store: holdertest.NewStore(nil), Replica: "worker-1"})
 	defer h.Close(context.Background())
 	locks := lock.New(h)
-	fmt.Println(report(context.Background(), locks, func(_ context.Context, token uint64) error {
-		fmt.Println("writing with token", token)
-		return nil
-	}))
+	fmt.Println(addToReport(context.Background(), locks, printingStore{}, "b"))
 	ctx, stop := context.WithCancel(context.Background())
 	fmt.Println(schedule(ctx, locks, func() (scheduler, error) { return fakeScheduler{stop}, nil }))
 	// Output:
-	// writing with token 1
+	// sealing with token 1
+	// writing ab with token 1
 	// <nil>
 	// started
 	// shut down

@@ -10,6 +10,9 @@ import (
 
 // write stands in for your store. It checks the token and writes in one step, as
 // "UPDATE report SET text = $1, token = $2 WHERE token <= $2" does.
+//
+// That suffices only because the new text does not depend on the old one. A holder that reads
+// the report must store its token before the read: see docs/guides/locks.md.
 func write(path string, token uint64, text string) error {
 	file, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
