@@ -28,7 +28,6 @@ var (
 	readBeforeSeal = flag.Bool("read-before-seal", false, "a successor reads, and then seals")
 	noSeal         = flag.Bool("no-seal", false, "a writer does not check the seal")
 	noSecondGate   = flag.Bool("no-second-gate", false, "the gate is checked only before a write")
-	noReadGate     = flag.Bool("no-read-gate", false, "reads do not check the gate")
 	earlyAck       = flag.Bool("early-ack", false, "a write is acknowledged before it is stored")
 	staleCache     = flag.Bool("stale-cache", false, "a key's values stay in memory for the next tenure")
 	blindRetry     = flag.Bool("blind-retry", false, "a forwarder's retry is applied again")
@@ -93,7 +92,7 @@ func (t *tenant) handle(w http.ResponseWriter, r *http.Request) error {
 	defer cancel()
 	forwarded := r.Header.Get("Forwarded") != ""
 	for {
-		own, err := t.open(r.Method == http.MethodGet && *noReadGate)
+		own, err := t.open()
 		if err == nil {
 			return own.serve(w, r.Method, string(value))
 		}
@@ -108,11 +107,11 @@ func (t *tenant) handle(w http.ResponseWriter, r *http.Request) error {
 }
 
 // open returns the current tenure, and acquires the key if there is none.
-func (t *tenant) open(skipGate bool) (*tenure, error) {
+func (t *tenant) open() (*tenure, error) {
 	t.opening.Lock()
 	defer t.opening.Unlock()
 	last := t.current
-	if last != nil && (last.held() || skipGate && !last.lost.Load()) {
+	if last != nil && last.held() {
 		return last, nil
 	}
 	if last != nil {
@@ -150,7 +149,7 @@ func (t *tenure) serve(w http.ResponseWriter, method, value string) error {
 	var values []string
 	if method == http.MethodGet {
 		values = t.snapshot()
-		if !*noReadGate && !t.held() {
+		if !t.held() {
 			return errFenced
 		}
 	} else if err := t.add(value); err != nil {

@@ -35,7 +35,7 @@ func runWork() {
 			}
 		}
 		for _, t := range tenants.Range {
-			if own, err := t.(*tenant).open(false); err == nil {
+			if own, err := t.(*tenant).open(); err == nil {
 				own.runDue(time.Now())
 			}
 		}
