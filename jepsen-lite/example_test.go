@@ -46,22 +46,21 @@ func (s *itemService) call(ctx context.Context, method, url string) (found jepse
 	return found, err
 }
 
-// Test three replicas of ./items, each with an embedded node, under kills and pauses.
+// Test three replicas of ./items, each with an embedded node, under kills, pauses and partitions.
 func ExampleRun() {
 	var t *testing.T // the argument of your test function
 
 	command := func(r jepsenlite.Replica) *exec.Cmd {
 		var peers []string
 		for _, p := range r.Peers {
-			peers = append(peers, p.Name+"="+p.Listen[0])
+			peers = append(peers, p.Name+"="+p.Advertise[0])
 		}
-		return exec.Command("./items", "--id", r.Name, "--peers", strings.Join(peers, ","),
-			"--http", r.Listen[1], "--data", r.Dir, "--store", r.Shared, "--ttl", "2s")
+		return exec.Command("./items", "--id", r.Name, "--peers", strings.Join(peers, ","), "--node-listen", r.Listen[0],
+			"--http", r.Listen[1], "--advertise", r.Advertise[1], "--data", r.Dir, "--store", r.Shared, "--ttl", "2s")
 	}
 	jepsenlite.Run(t, jepsenlite.Config{
-		Fleet:  &itemService{jepsenlite.Processes{Command: command}},
-		Ports:  2, // the node's and the HTTP server's
-		TTL:    2 * time.Second,
-		Faults: []string{"kill-holder", "pause-holder"}, // network faults need Peer.Dial
+		Fleet: &itemService{jepsenlite.Processes{Command: command}},
+		Ports: 2, // the node's and the HTTP server's
+		TTL:   2 * time.Second,
 	})
 }

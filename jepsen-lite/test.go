@@ -108,6 +108,10 @@ type Config struct {
 	// have no access control.
 	RelayHost string
 
+	// Init creates the cluster of a service that waits for a command such as "tenure init".
+	// It is called for r1 after all replicas have started, until it returns nil.
+	Init func(ctx context.Context, r Replica) error
+
 	// TTL is the TTL of the service's leases. It determines how long faults last.
 	TTL time.Duration
 	// Duration is about how long faults are injected, default 30 s. It includes the
@@ -386,7 +390,7 @@ func (r *run) do(ctx context.Context) (*report.Report, error) {
 	a, err := fleet.Open(ctx, fleet.Config{
 		Adapter: r.cfg.Fleet, Replicas: r.cfg.Replicas, Ports: r.cfg.Ports, Keys: r.cfg.Keys,
 		Timeout: r.cfg.Timeout, Rate: r.cfg.Rate, Dir: r.dir, Kinds: r.cfg.Faults, Start: r.cfg.Start, Relays: r.cfg.Relays,
-		Model: r.cfg.Model, Delay: r.cfg.Delay, Once: r.cfg.Once, RelayHost: r.cfg.RelayHost, FreshKeys: r.defaultKeys, Logf: r.log,
+		Model: r.cfg.Model, Delay: r.cfg.Delay, Once: r.cfg.Once, RelayHost: r.cfg.RelayHost, FreshKeys: r.defaultKeys, Init: r.cfg.Init, Logf: r.log,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("start the fleet: %w", err)

@@ -22,7 +22,7 @@ const commandTime = time.Minute
 
 // commands returns the words of the start command, and the templates of the others.
 func (s *replicas) commands() []string {
-	return append([]string{s.killCommand, s.pauseCommand, s.resumeCommand}, s.command...)
+	return append([]string{s.initCommand, s.killCommand, s.pauseCommand, s.resumeCommand}, s.command...)
 }
 
 func (s *replicas) checkCommands() error {

@@ -117,7 +117,7 @@ func TestContract(t *testing.T) {
 		"list list --epoch .epoch":           {"--epoch .epoch"},
 		"list list --epoch .epoch --runs 2":  {"--epoch .epoch"},
 		"list list --owner Owner":            {"--owner Owner"},
-		"list object --values .item":         {`has no field "item"`, `< {"items":[1,`},
+		"list object --values .item":         {`has no field "item"`, `< {"items":[`, "00001,"},
 		"list count":                         {"That fits the model counter"},
 		"list last":                          {"That fits the model register"},
 		"list page":                          {"If it is paginated"},

@@ -2,8 +2,8 @@ package main
 
 import (
 	"bytes"
-	"cmp"
 	"context"
+	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -203,14 +203,15 @@ func (c *httpClient) request(ctx context.Context, e endpoint, r jepsenlite.Repli
 	v.addRequest(value, c.delay)
 	v["key"] = strings.ReplaceAll(url.QueryEscape(key), "+", "%20") // valid in a path and in a query
 	target := v.expand(e.url)
-	sample := placeholder.ReplaceAllString(e.body, "0")
-	isJSON := strings.ContainsAny(sample, "{[") && json.Valid([]byte(sample))
 	v["key"] = key
+	template := v.encode(e.body)
+	sample := placeholder.ReplaceAllString(template, "0")
+	isJSON := strings.ContainsAny(sample, "{[") && json.Valid([]byte(sample))
 	if isJSON {
 		quoted, _ := json.Marshal(key) // a string cannot fail
 		v["key"] = string(quoted[1 : len(quoted)-1])
 	}
-	body := v.expand(e.body)
+	body := v.expand(template)
 	req, err := http.NewRequestWithContext(ctx, e.method, target, strings.NewReader(body))
 	if err != nil {
 		return nil, "", err
@@ -259,38 +260,59 @@ func parseValues(body []byte, path string) ([]uint64, error) {
 	values := make([]uint64, len(texts))
 	for i, text := range texts {
 		var err error
-		if values[i], err = strconv.ParseUint(text, 10, 64); err != nil {
+		if values[i], err = parseNumber(text); err != nil {
 			return nil, fmt.Errorf("%.40q is not one of the written numbers", text)
 		}
 	}
 	return values, nil
 }
 
+// parseNumber accepts decimal digits, and their base64 form, which never starts with a digit.
+func parseNumber(text string) (uint64, error) {
+	n, err := strconv.ParseUint(text, 10, 64)
+	if err == nil {
+		return n, nil
+	}
+	digits, err := base64.StdEncoding.DecodeString(text)
+	if err != nil {
+		return 0, err
+	}
+	return strconv.ParseUint(string(digits), 10, 64)
+}
+
 // scalars follows a path through JSON objects and through every element of arrays. An
 // object at the end of the path stands for its keys.
-func scalars(text json.RawMessage, path []string) ([]string, error) {
-	var array []json.RawMessage
-	if json.Unmarshal(text, &array) != nil { // null is an empty array
-		array = []json.RawMessage{text}
+func scalars(text []byte, path []string) ([]string, error) {
+	decoder := json.NewDecoder(bytes.NewReader(text))
+	decoder.UseNumber()
+	var root any
+	if !json.Valid(text) || decoder.Decode(&root) != nil {
+		root = string(bytes.TrimSpace(text))
 	}
-	var all []string
+	return appendScalars(nil, root, path)
+}
+
+func appendScalars(all []string, value any, path []string) (_ []string, err error) {
+	array, isArray := value.([]any)
+	if !isArray && value != nil { // null is an empty array
+		array = []any{value}
+	}
 	for _, element := range array {
-		var object map[string]json.RawMessage
-		var scalar string
-		switch isObject := json.Unmarshal(element, &object) == nil; {
-		case len(path) > 0 && object[path[0]] == nil:
-			return nil, fmt.Errorf("%.60q has no field %q", element, path[0])
+		object, isObject := element.(map[string]any)
+		switch {
 		case len(path) > 0:
-			found, err := scalars(object[path[0]], path[1:])
-			if err != nil {
+			inner, ok := object[path[0]]
+			if !ok {
+				text, _ := json.Marshal(element) // it was decoded from JSON
+				return nil, fmt.Errorf("%.60q has no field %q", text, path[0])
+			}
+			if all, err = appendScalars(all, inner, path[1:]); err != nil {
 				return nil, err
 			}
-			all = append(all, found...)
-		case isObject:
+		case isObject || element == nil:
 			all = slices.AppendSeq(all, maps.Keys(object))
 		default:
-			_ = json.Unmarshal(element, &scalar) // a number stays as it is
-			all = append(all, cmp.Or(scalar, string(bytes.TrimSpace(element))))
+			all = append(all, fmt.Sprint(element))
 		}
 	}
 	return all, nil

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -35,13 +36,16 @@ type replicas struct {
 
 	// The templates of shell commands that replace signals, for replicas in containers.
 	killCommand, pauseCommand, resumeCommand string
+	initCommand                              string // creates the cluster
 
-	running sync.Map // *replica by name
+	running  sync.Map   // *replica by name
+	starting sync.Mutex // held until a new process is in running, because it can connect before that
 }
 
 // A replica is one execution of the start command.
 type replica struct {
 	*child.Child
+	log    string
 	killed chan struct{} // closed before it is killed
 	paused []int         // the processes that Resume continues
 	frozen atomic.Bool   // only its children are paused, so it may give up on them and exit
@@ -60,12 +64,15 @@ func (s *replicas) Start(_ context.Context, r jepsenlite.Replica) error {
 	defer log.Close() // the process has its own descriptor
 	cmd := exec.Command(args[0], args[1:]...)
 	cmd.Stdout, cmd.Stderr = log, log
+	s.starting.Lock()
+	defer s.starting.Unlock()
 	started, err := child.Start(cmd)
 	if err != nil {
 		return err
 	}
-	p := &replica{Child: started, killed: make(chan struct{})}
+	p := &replica{Child: started, log: r.Log, killed: make(chan struct{})}
 	s.running.Store(r.Name, p)
+	fail := func(err error) { s.fail(shownError{err, procs.LastLines(r.Log)}) }
 	go func() {
 		err := p.Err()
 		select {
@@ -74,13 +81,25 @@ func (s *replicas) Start(_ context.Context, r jepsenlite.Replica) error {
 			switch {
 			case p.frozen.Load(), err == nil && s.killCommand != "": // the replica runs in the background
 			case err == nil:
-				s.fail(fmt.Errorf("%s exited unexpectedly (exit status 0): see %s. If the command starts it in the background, pass --kill", r.Name, r.Log))
+				fail(fmt.Errorf("%s exited unexpectedly (exit status 0): see %s. If the command starts it in the background, pass --kill", r.Name, r.Log))
 			default:
-				s.fail(fmt.Errorf("%s exited unexpectedly (%v): see %s", r.Name, err, r.Log))
+				fail(fmt.Errorf("%s exited unexpectedly (%v): see %s", r.Name, err, r.Log))
 			}
 		}
 	}()
 	return nil
+}
+
+// withLogs adds the end of each replica's log to the error of a service that did not start.
+func (s *replicas) withLogs(err error) error {
+	var logs []string
+	for name, p := range s.running.Range {
+		if lines := procs.LastLines(p.(*replica).log); lines != "" {
+			logs = append(logs, fmt.Sprintf("the log of %s ends with:\n%s", name, lines))
+		}
+	}
+	slices.Sort(logs)
+	return shownError{err, strings.Join(logs, "")}
 }
 
 func exitStatus(err error) string {
@@ -158,6 +177,18 @@ func (s *replicas) PausedProcesses(r jepsenlite.Replica) procs.IDs {
 	}
 	hit, _ := s.split(s.of(r))
 	return hit
+}
+
+// AllProcesses returns a replica's processes, so that a relay can recognize their connections.
+func (s *replicas) AllProcesses(name string) procs.IDs {
+	s.starting.Lock()
+	p, ok := s.running.Load(name)
+	s.starting.Unlock()
+	if !ok {
+		return nil
+	}
+	hit, spared := s.split(p.(*replica))
+	return append(hit, spared...)
 }
 
 // split returns the processes that --signal selects, and the others.

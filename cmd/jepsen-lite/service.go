@@ -98,6 +98,8 @@ func runService(args []string, env environment) (int, error) {
 		return 0, s.evidence.show(fmt.Errorf("%w: %w", errUsage, broken), broken.Key)
 	} else if r == nil && errors.Is(err, errResponse) {
 		return 0, fmt.Errorf("%w: %w", errUsage, err)
+	} else if r == nil && ctx.Err() == nil {
+		return 0, s.withLogs(err)
 	} else if r == nil {
 		return 0, err
 	}
@@ -131,6 +133,8 @@ func parseService(args []string) (*service, error) {
 	durationVar(flags, &c.Delay, "delay", 0)
 	flags.BoolVar(&c.Once, "once", false, "")
 	flags.Func("refused", "", s.addRefused)
+	flags.StringVar(&s.read.body, "read-body", "", "")
+	flags.StringVar(&s.initCommand, "init", "", "")
 	flags.StringVar(&s.killCommand, "kill", "", "")
 	flags.StringVar(&s.pauseCommand, "pause", "", "")
 	flags.StringVar(&s.resumeCommand, "resume", "", "")
@@ -201,7 +205,7 @@ func parseService(args []string) (*service, error) {
 		c.Delay = 2 * c.TTL // so that work is still pending after a takeover
 	}
 	s.delay, s.write.body, s.setup.body = c.Delay, *body, *setupBody
-	if s.warnings, err = s.loadSecrets(append([]string{*write, *read, *setup, *body, *setupBody}, s.commands()...)); err != nil {
+	if s.warnings, err = s.loadSecrets(append([]string{*write, *read, *setup, *body, *setupBody, s.read.body}, s.commands()...)); err != nil {
 		return nil, err
 	}
 	if err := s.setTemplates(*write, *read, *setup); err != nil {
@@ -212,6 +216,11 @@ func parseService(args []string) (*service, error) {
 	}
 	if err := s.checkCommands(); err != nil {
 		return nil, err
+	}
+	if s.initCommand != "" {
+		c.Init = func(ctx context.Context, r jepsenlite.Replica) error {
+			return s.execute(ctx, "--init", s.initCommand, r)
+		}
 	}
 	if s.signal != signalBoth && !canSplit() {
 		return nil, fmt.Errorf("--signal %s needs Linux with /proc/PID/task/TID/children", s.signal)
@@ -230,18 +239,23 @@ func (s *service) setTemplates(write, read, setup string) (err error) {
 	if assignment.MatchString(s.command[0]) {
 		return fmt.Errorf("%q is not a program: no shell runs the start command, so put env before it", s.command[0])
 	}
-	body, setupBody := s.write.body, s.setup.body
+	body, setupBody, readBody := s.write.body, s.setup.body, s.read.body
+	readMethod := http.MethodGet
+	if readBody != "" {
+		readMethod = http.MethodPost
+	}
 	if s.write, err = parseEndpoint(write, http.MethodPost); err != nil {
 		return fmt.Errorf("--write %w", err)
 	}
-	if s.read, err = parseEndpoint(read, http.MethodGet); err != nil && read != "" {
+	if s.read, err = parseEndpoint(read, readMethod); err != nil && read+readBody != "" {
 		return fmt.Errorf("--read %w", err)
 	}
 	if s.setup, err = parseEndpoint(setup, http.MethodPost); err != nil && setup+setupBody != "" {
 		return fmt.Errorf("--setup %w", err)
 	}
 	s.write.flag, s.read.flag, s.setup.flag, s.write.body, s.setup.body = "--write", "--read", "--setup", body, setupBody
-	sent := slices.Concat([]string{write, read, setup, body, setupBody}, s.headers)
+	s.read.body = readBody
+	sent := slices.Concat([]string{write, read, setup, body, setupBody, readBody}, s.headers)
 	switch used := placeholders(slices.Concat([]string{write, body}, s.headers)...); {
 	case s.write.method == http.MethodGet || s.write.method == http.MethodHead:
 		return fmt.Errorf("--write must not use %s, which HTTP clients repeat", s.write.method)
@@ -257,7 +271,7 @@ func (s *service) setTemplates(write, read, setup string) (err error) {
 	if slices.Contains(placeholders(all...), "cluster") && s.config.Relays[plan.ClusterRelay] == "" {
 		s.startsCluster, s.config.Relays[plan.ClusterRelay] = true, ""
 	}
-	v := variablesOf(jepsenlite.Replica{Listen: make([]string, s.config.Ports), Relays: s.config.Relays}, 0)
+	v := variablesOf(blankReplica(s.config), 0)
 	v["tenant"] = "" // the wildcard in a --route of 'tenure host', which reaches the command unchanged
 	if err := v.check(s.commands()...); err != nil {
 		return err

@@ -27,6 +27,8 @@ func TestServiceUsage(t *testing.T) {
 		write + "-- app {prot}":                   "unknown placeholder {prot}: use one of {addr},",
 		write + "-- app {key}":                    "unknown placeholder {key}",
 		write + "-- app {relay:db}":               "unknown placeholder {relay:db}",
+		write + "-- app {advertise:r4}":           "unknown placeholder {advertise:r4}",
+		write + "--read-body x -- app":            `--read "" must be a URL`,
 		write + "--relay db -- app":               "must be NAME=HOST:PORT",
 		write + "--relay r1=localhost:1 -- app":   "invalid relays",
 		write + "--relay db=redis://x -- app":     "without a scheme",
@@ -200,5 +202,38 @@ func TestReduceKeepsWhatFails(t *testing.T) {
 	got, err = reduce(fleet, func(p *plan.Plan) (bool, error) { return slices.Contains(p.Aimed, plan.Crash), p.Validate() })
 	if err != nil || !slices.Equal(got.Aimed, []string{plan.Crash}) || len(got.Faults) > 0 || time.Duration(got.Safety) != time.Second {
 		t.Errorf("got %+v, %v", got, err)
+	}
+}
+
+func TestFailedStartShowsTheLog(t *testing.T) {
+	for _, then := range []string{"exit 1", "exec sleep 60"} {
+		var stderr strings.Builder
+		args := []string{"run", "--out", t.TempDir(), "--start-timeout", "1s", "--replicas", "1", "--write", "http://{addr}/{key}",
+			"--init", "until test -e {dir}/logged; do sleep 0.1; done", "--", "sh", "-c", `echo no such module; touch "$0/logged"; ` + then, "{dir}"}
+		code := dispatch(args, environment{io.Discard, &stderr, nil})
+		if code != exitCrashed || !strings.Contains(stderr.String(), "\n  | no such module\n") {
+			t.Errorf("%s: exit code %d, %q", then, code, &stderr)
+		}
+	}
+}
+
+// etcd's JSON API takes a read's key in a body, and encodes keys and values.
+func TestReadWithEncodedBody(t *testing.T) {
+	var got string
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body)
+		got = r.Method + " " + r.Header.Get("Content-Type") + " " + string(body)
+		io.WriteString(w, `{"kvs": [{"value": "MTIz"}]}`)
+	}))
+	defer server.Close()
+	s, err := parseService([]string{
+		"--write", "http://{addr}/{key}", "--read", server.URL, "--read-body", `{"key":"{base64 {key}/}"}`, "--values", ".kvs.value", "--", "app", "{advertise2:r3}",
+	})
+	if err != nil || s.config.Ports != 2 {
+		t.Fatalf("%+v, %v", s, err)
+	}
+	found, err := s.Read(t.Context(), jepsenlite.Replica{}, `k"`)
+	if want := `POST application/json {"key":"ayIv"}`; err != nil || got != want || !slices.Equal(found.Values, []uint64{123}) {
+		t.Errorf("sent %q and read %v, %v; want %q and 123", got, found.Values, err, want)
 	}
 }

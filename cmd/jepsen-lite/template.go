@@ -1,6 +1,8 @@
 package main
 
 import (
+	"cmp"
+	"encoding/base64"
 	"fmt"
 	"maps"
 	"net"
@@ -31,12 +33,22 @@ func variablesOf(r jepsenlite.Replica, ttl time.Duration) variables {
 		for _, p := range r.Peers {
 			peers, dial = append(peers, p.Name+"="+p.Listen[i]), append(dial, p.Name+"="+p.Dial[i])
 		}
-		n := ""
-		if i > 0 {
-			n = strconv.Itoa(i + 1)
-		}
+		n := portSuffix(i)
 		_, v["port"+n], _ = net.SplitHostPort(addr)
 		v["addr"+n], v["peers"+n], v["dial"+n] = addr, strings.Join(peers, ","), strings.Join(dial, ",")
+	}
+	for i, addr := range r.Advertise {
+		n := portSuffix(i)
+		var members, seeds []string
+		for _, p := range r.Peers {
+			v["advertise"+n+":"+p.Name] = p.Advertise[i]
+			members = append(members, p.Name+"="+p.Advertise[i])
+			seeds = append(seeds, p.Advertise[i])
+		}
+		v["advertise"+n] = addr
+		_, v["advertise_port"+n], _ = net.SplitHostPort(addr)
+		v["members"+n] = strings.Join(members, ",")
+		v["seeds"+n] = strings.Join(seeds, ",")
 	}
 	for name, addr := range r.Relays {
 		v["relay:"+name] = addr
@@ -46,6 +58,33 @@ func variablesOf(r jepsenlite.Replica, ttl time.Duration) variables {
 		}
 	}
 	return v
+}
+
+func portSuffix(i int) string {
+	if i == 0 {
+		return ""
+	}
+	return strconv.Itoa(i + 1)
+}
+
+// blankReplica returns a replica that has the same placeholders as those of a run.
+func blankReplica(c jepsenlite.Config) jepsenlite.Replica {
+	addrs := make([]string, c.Ports)
+	r := jepsenlite.Replica{Listen: addrs, Advertise: addrs, Relays: c.Relays}
+	for i := range min(cmp.Or(c.Replicas, 3), plan.MaxReplicas) {
+		r.Peers = append(r.Peers, jepsenlite.Peer{Name: plan.ReplicaName(i), Listen: addrs, Advertise: addrs, Dial: addrs})
+	}
+	return r
+}
+
+// encoded matches {base64 TEXT}. The text can contain placeholders.
+var encoded = regexp.MustCompile(`\{base64 ((?:[^{}]|\{[^{}]*\})*)\}`)
+
+// encode replaces each {base64 TEXT}, and leaves the other placeholders.
+func (v variables) encode(text string) string {
+	return encoded.ReplaceAllStringFunc(text, func(match string) string {
+		return base64.StdEncoding.EncodeToString([]byte(v.expand(encoded.FindStringSubmatch(match)[1])))
+	})
 }
 
 // expand replaces the placeholders in text. Values are not expanded again.
@@ -79,7 +118,7 @@ func placeholders(texts ...string) []string {
 	return names
 }
 
-var numberedPort = regexp.MustCompile(`^(?:addr|port|peers|dial)([2-9])$`)
+var numberedPort = regexp.MustCompile(`^(?:addr|port|peers|dial|advertise|advertise_port|members|seeds)([2-9])(?::r[1-9])?$`)
 
 // portsIn returns the highest port number that texts use.
 func portsIn(texts ...string) int {

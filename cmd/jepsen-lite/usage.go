@@ -36,12 +36,14 @@ flags of run with a COMMAND:
   --body TEXT      body of a write (default {value}, or 1 for a counter)
   --refused LIST   statuses that mean that a write was not applied, such as 409 (default none: unknown)
   --read '[METHOD] URL'   returns all values of {key} as text, a JSON array or a JSON object's keys
+  --read-body TEXT        body of a read, which makes POST its default method
   --values PATH    where a JSON response has the values, such as .entries.id
   --epoch NAME     header, or JSON path such as .epoch, with the lease's epoch or fencing token (default Tenure-Epoch)
   --owner NAME     header or JSON path with the {name} of the replica that holds that epoch
   --header 'NAME: VALUE'  request header; repeatable. {env:NAME} takes a secret from the environment
   --relay NAME=HOST:PORT  a lock server or store that replicas reach at {relay:NAME}; repeatable
   --relay-host IP  where relays listen, for replicas in containers (default 127.0.0.1)
+  --init TEXT      shell command that creates the cluster; it runs for r1 until it succeeds
   --kill TEXT      shell command that kills a replica instead of a signal, such as 'docker kill {name}';
                    COMMAND may then exit once it has started the replica
   --pause TEXT, --resume TEXT   shell commands that freeze a replica and let it continue
@@ -58,11 +60,17 @@ flags of run with a COMMAND:
 placeholders in commands, URLs, bodies and headers:
   {name}               r1, r2, ...
   {addr} {port}        where the replica must listen; {addr2} and {port2} are a second port
-  {peers} {dial}       r1=HOST:PORT,... for all replicas: directly, or through relays; also {peers2}
+  {advertise}          where its peers must reach it, so that partitions work (Linux); also
+                       {advertise_port}, and {advertise:r1} for another replica
+  {members} {seeds}    all advertised addresses, as r1=HOST:PORT,... and as HOST:PORT,...
+  {peers}              r1=HOST:PORT,... with each {addr}; faults do not affect these connections
+  {dial}               the same through relays that differ for each replica (any system)
+                       For a second port, write {advertise2}, {advertise2:r1}, {members2} and so on.
   {dir} {shared}       the replica's own directory, and one that all replicas share
   {cluster}            a relay to a lease cluster, which is started unless --relay names "cluster"
   {relay:NAME} {relay_port:NAME} {ttl} {ttl_ms}
   {tenant}             stays as it is in COMMAND, for a --route of 'tenure host'
+  {base64 TEXT}        in bodies: TEXT with its placeholders, encoded; reads may return numbers that way
   {delay_s} {delay_ms} {due} {due_ms}   in requests: --delay, and the due time in RFC 3339 or Unix ms
 
 flags of run and replay:

@@ -96,6 +96,9 @@ func (t *tracer) trace() error {
 		return unsupported("ptrace: " + cmp.Or(refused, error(unix.ESRCH)).Error())
 	}
 	_ = t.attach() // a thread may have started meanwhile
+	if t.Attached != nil {
+		t.Attached()
+	}
 	t.start = time.Now()
 	for polls := 0; len(t.held) == 0 && time.Since(t.start) < maxLimits*t.Limit && (polls < minPolls || t.passed > 0 || time.Since(t.start) < t.Limit); polls++ {
 		t.poll(unix.PTRACE_SYSCALL)

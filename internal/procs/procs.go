@@ -1,5 +1,5 @@
-// Package procs finds the processes of a replica that jepsen-lite has started, and stops
-// them immediately before they write to their store. It works only on Linux.
+// Package procs finds the processes of a replica that jepsen-lite has started, and their sockets. It
+// stops them immediately before they write to their store. It works only on Linux.
 //
 // A pause must fall between a lease check and the write that follows it to reveal a
 // missing epoch check. That takes microseconds, so a signal rarely arrives in time.
@@ -21,6 +21,9 @@ func (unsupported) Is(target error) bool { return target == errors.ErrUnsupporte
 // with [AwaitExit].
 type IDs []int
 
+// A Socket is the inode number of a socket.
+type Socket string
+
 // A Target tells [HoldWrites] which of a replica's system calls do not go to its store.
 type Target struct {
 	Processes IDs
@@ -32,4 +35,6 @@ type Target struct {
 	// IsWrite, if it is set, recognizes some of the messages that are writes. HoldWrites
 	// then lets a few other messages pass, which may be reads or requests for a lock.
 	IsWrite func(message []byte) bool
+	// Attached, if it is set, is called when no write can pass unnoticed. It must not block.
+	Attached func()
 }

@@ -67,16 +67,15 @@ func (t Target) storeFiles() map[string]string {
 		}
 		return own
 	}
-	const local, remote, state, listening = 1, 2, 3, "0A"
-	tcp, ignored := rows(9, "tcp", "tcp6"), slices.Clone(t.Ports)
+	tcp, ignored := rows(inodeColumn, "tcp", "tcp6"), slices.Clone(t.Ports)
 	for _, row := range tcp {
-		if row[state] == listening {
-			ignored = append(ignored, portOf(row[local]))
+		if row[stateColumn] == listening {
+			ignored = append(ignored, portOf(row[localColumn]))
 		}
 	}
 	for name, row := range tcp {
-		if !slices.Contains(ignored, portOf(row[local])) && !slices.Contains(ignored, portOf(row[remote])) {
-			stores[name] = "port " + portOf(row[remote])
+		if !slices.Contains(ignored, portOf(row[localColumn])) && !slices.Contains(ignored, portOf(row[remoteColumn])) {
+			stores[name] = "port " + portOf(row[remoteColumn])
 		}
 	}
 	// The table does not show where a Unix socket leads. If the replica listens on one,

@@ -2,6 +2,17 @@
 
 package procs
 
+import "net/netip"
+
+// FindSocket finds nothing on this system.
+func FindSocket(_, _ netip.AddrPort) Socket { return "" }
+
+// Sockets returns nothing on this system.
+func (IDs) Sockets() map[Socket]bool { return nil }
+
+// Ports returns nothing on this system.
+func (IDs) Ports() (listens, connects []string) { return nil, nil }
+
 // Descendants returns nothing on this system.
 func Descendants(int) []int { return nil }
 

@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"example.com/tenure/jepsen-lite/history"
@@ -21,6 +22,9 @@ const (
 	burstTime     = 100 * time.Millisecond // the least time for which they write before a fault
 	landingTime   = 200 * time.Millisecond // for a resumed owner to finish its writes
 )
+
+// required are the scenarios without whose takeover a run is unknown.
+var required = []string{plan.LateWrite, plan.Overlap, plan.Crash}
 
 // errNotOwner and [unservedError] are the reasons why an attempt has no takeover. Neither
 // fails the run.
@@ -37,7 +41,8 @@ type aimer struct {
 	ttl, limit time.Duration
 	next       Replica // the replica that most likely owns a key
 
-	holds holdRecord
+	holds       holdRecord
+	readersWait atomic.Bool // suspends [aimer.readEverywhere]
 }
 
 func newAimer(a *Arena, p *plan.Plan) *aimer {
@@ -78,7 +83,7 @@ func (a *Arena) aim(ctx context.Context, p *plan.Plan) error {
 		}
 	}
 	achieved[plan.LateWrite] = achieved[plan.LateWrite] && m.holds.failure() == nil
-	for _, name := range []string{plan.LateWrite, plan.Overlap, plan.Crash} { // which a plan requires
+	for _, name := range required {
 		if achieved[name] {
 			m.Record(history.Event{Kind: history.Note, F: history.Achieved, Msg: name})
 		}
@@ -103,12 +108,21 @@ func (m *aimer) run(ctx context.Context, name string) error {
 		plan.LostResponse: (*attempt).lostResponse, plan.LostSession: (*attempt).lostSession,
 		history.LeftDown: (*attempt).leftDown,
 	}[name]
-	for untried := slices.Clone(m.replicas); len(untried) > 0; {
+	defer background(ctx, func(ctx context.Context) { m.readEverywhere(ctx, keys) })()
+	attempts := len(m.replicas)
+	if m.epochs && slices.Contains(required, name) {
+		attempts *= 2 // the keys may have moved to a replica that has had its turn
+	}
+	var untried []Replica
+	for n := range attempts {
+		if len(untried) == 0 {
+			untried = slices.Clone(m.replicas)
+		}
 		if err := m.serve(ctx, m.write, keys, m.next); err != nil {
 			return err
 		}
 		i := m.likelyOwner(untried, keys)
-		t := &attempt{aimer: m, scenario: name, keys: keys, victim: untried[i], others: m.except(untried[i])}
+		t := &attempt{aimer: m, scenario: name, keys: keys, victim: untried[i], others: m.except(untried[i]), again: n >= len(m.replicas)}
 		untried = slices.Delete(untried, i, i+1)
 		err := script(t, ctx)
 		if failed := t.finish(ctx); failed != nil {
@@ -170,6 +184,7 @@ type attempt struct {
 	keys     []string
 	victim   Replica
 	others   []Replica
+	again    bool // every replica has already been the victim
 
 	before  map[string]uint64 // each key's epoch before the fault
 	held    hold              // of the paused victim's write
@@ -183,15 +198,19 @@ func (t *attempt) lateWrite(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if err := t.slowElections(ctx); err != nil {
+		return err
+	}
 	if owned, err = t.takeOverSome(ctx, owned); err != nil {
 		return err
 	}
-	t.holds.add(t.held)
+	defer func() { t.holds.add(t.held) }()
 	successors := append([]Replica{t.next}, t.others...) // each may own some of the keys, and not forward
 	for range 2 {                                        // in a counter, the late write would make up for one lost write
 		persistAll(ctx, t.write, owned, successors, t.ttl, t.ttl/2)
 	}
 	persistAll(ctx, t.read, owned, successors, t.ttl, t.ttl/2) // tells a late write from one that it had
+	t.held.confirmHeld()
 	// The successor stops first. Otherwise a request that the old owner forwards on
 	// waking could make it store its state again, and hide the late write.
 	t.next = t.victim
@@ -236,45 +255,11 @@ func (t *attempt) reopenByPausing(ctx context.Context, resumeVictim nemesis.Heal
 	return nil
 }
 
-// overlap lets the old owner finish its writes while the successor is running. The first
-// key is taken over completely, which measures how long opening takes. In a service
-// that opens on demand, the other keys are then at evenly spaced stages of opening.
-func (t *attempt) overlap(ctx context.Context) error {
-	resume, owned, err := t.freeze(ctx, nil) // a forwarded write would cause a takeover too early
-	if err != nil {
-		return err
-	}
-	nemesis.Sleep(ctx, t.ttl*9/10) // freeze has taken the first fifth
-	first, left := persistAll(ctx, t.write, owned[:1], t.others, t.ttl, min(t.limit, 2*t.ttl))
-	if len(left) > 0 {
-		if _, err := t.takeOverSome(ctx, owned); err != nil {
-			return err
-		}
-		return t.wake(ctx, resume)
-	}
-	opened := first[owned[0]]
-	if err := t.noteTakeovers(first); err != nil {
-		return err
-	}
-	for _, key := range owned[1:] {
-		t.stream(ctx, t.write, []string{key}, []Replica{opened.through}, t.limit)
-		nemesis.Sleep(ctx, min(opened.took, t.ttl)/time.Duration(len(owned)))
-	}
-	// A short pause keeps the successor at those stages.
-	proceed, err := t.hold(ctx, opened.through)
-	if err != nil {
-		return err
-	}
-	if err := t.wake(ctx, resume); err != nil {
-		return err
-	}
-	return proceed(ctx)
-}
-
 // crash loses whatever the owner has not stored, and makes forwarders retry.
 func (t *attempt) crash(ctx context.Context) error {
 	writers := t.burst(ctx, t.others)
-	if t.may(plan.Reset) {
+	if t.may(plan.Reset) && !t.again {
+		t.noteEpochs()
 		responses := t.setTrap(links([]string{t.victim.Name}, names(t.others)), nil)
 		responses.close()
 		nemesis.Sleep(ctx, underWay)
@@ -284,6 +269,12 @@ func (t *attempt) crash(ctx context.Context) error {
 		responses.release()
 		nemesis.Sleep(ctx, burstTime) // forwarders back off
 		writers.awaitSteady(ctx, t.ttl/2)
+		if t.epochs { // the victim may have released its keys after the failed writes
+			t.followKeys()
+		}
+	}
+	if err := t.slowElections(ctx); err != nil {
+		return err
 	}
 	t.noteEpochs()
 	if _, err := t.inject(ctx, plan.Fault{Kind: plan.KillHolder, Targets: []string{t.victim.Name}}); err != nil {
@@ -294,6 +285,26 @@ func (t *attempt) crash(ctx context.Context) error {
 		return t.takeOver(ctx, t.stalled(ctx), t.limit)
 	}
 	return t.takeOver(ctx, t.keys, t.limit) // a crashed owner's lease may be released immediately
+}
+
+// followKeys aims at the likely owner of the keys that have moved since [attempt.noteEpochs].
+func (t *attempt) followKeys() {
+	moved := slices.DeleteFunc(slices.Clone(t.keys), func(key string) bool { return !t.changedOwner(key, t.rec.latest(key)) })
+	if len(moved) > 0 {
+		t.victim = t.replicas[t.likelyOwner(t.replicas, moved)]
+		t.others = t.except(t.victim)
+	}
+}
+
+// slowElections delays the messages between the other replicas. A new leader among them then
+// needs long enough for its first commit that reads arrive before it.
+func (t *attempt) slowElections(ctx context.Context) error {
+	peers := t.peerLinks(t.others)
+	if len(peers) == 0 || !t.may(plan.Slow) {
+		return nil
+	}
+	_, err := t.inject(ctx, plan.Fault{Kind: plan.Slow, Targets: peers, Delay: plan.Duration(min(stepDelay, t.ttl/100))})
+	return err
 }
 
 // burst keeps the victim busy with writes, some of which the forwarders pass on. It returns
@@ -325,6 +336,7 @@ func (t *attempt) wake(ctx context.Context, resume nemesis.Heal) error {
 	nemesis.Sleep(ctx, underWay)
 	err := resume(ctx)
 	nemesis.Sleep(ctx, landingTime)
+	t.held.confirmLanded(ctx, t.ttl/2)
 	return err
 }
 
@@ -366,6 +378,9 @@ func (t *attempt) takeOverSome(ctx context.Context, keys []string) ([]string, er
 	}, keys, t.others, t.ttl, t.limit)
 	if dropped := stopExpiry(); dropped {
 		t.held.err = inapplicable("the keys moved only after the connections with the held writes were closed, as is right if a lock and its writes share a session")
+	}
+	if len(t.held.keys) > 0 && !slices.ContainsFunc(t.held.keys, func(key string) bool { return !slices.Contains(left, key) }) {
+		t.held.err = inapplicable("the keys of the held writes did not leave the paused owner, which may hold their locks in the store")
 	}
 	err := t.noteTakeovers(done)
 	if len(left) > 0 && err != nil {

@@ -29,7 +29,7 @@ func (s lateSuccessor) Write(_ context.Context, _ Replica, key string, _ uint64)
 func TestSlowKeyIsNoTakeover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const ttl = time.Second
-		arena := &Arena{rec: newRecorder(), values: &counter{last: map[string]uint64{}}, epochs: true}
+		arena := &Arena{rec: newRecorder(), values: newCounter(), epochs: true}
 		arena.cfg.Adapter, arena.cfg.Timeout, arena.cfg.Logf = lateSuccessor{takeover: time.Now().Add(3 * ttl)}, ttl, t.Logf
 		try := &attempt{
 			aimer:  &aimer{target: newTarget(arena), ttl: ttl, limit: 8 * ttl},

@@ -42,6 +42,10 @@ type Config struct {
 	RelayHost string        // the IP address on which relays listen; empty means 127.0.0.1
 	FreshKeys bool          // if Keys already hold values, use other keys instead of failing
 
+	// Init creates the cluster. It is called for the first replica after all have started,
+	// until it returns nil.
+	Init func(ctx context.Context, r Replica) error
+
 	// Logf reports what a long wait is for. It is called concurrently.
 	Logf func(format string, args ...any)
 }
@@ -101,7 +105,7 @@ func (a *Arena) open(ctx context.Context) error {
 		return err
 	}
 	a.release = release
-	if a.replicas, err = makeReplicas(a.cfg, addrs, a.relays); err != nil {
+	if a.replicas, err = a.makeReplicas(addrs); err != nil {
 		return err
 	}
 	for _, r := range a.replicas {
@@ -109,10 +113,33 @@ func (a *Arena) open(ctx context.Context) error {
 			return err
 		}
 	}
+	if err := a.initialize(ctx); err != nil {
+		return err
+	}
 	if err := a.checkContract(ctx); err != nil {
 		return errors.Join(err, a.checkServers())
 	}
 	return a.explore(ctx)
+}
+
+// initialize repeats [Config.Init], because the replica may not listen yet.
+func (a *Arena) initialize(ctx context.Context) error {
+	if a.cfg.Init == nil {
+		return nil
+	}
+	defer a.waiting("--init or Config.Init to succeed", a.cfg.Start)()
+	ctx, cancel := context.WithTimeout(ctx, a.cfg.Start)
+	defer cancel()
+	for {
+		err := a.cfg.Init(ctx, a.replicas[0])
+		if err == nil {
+			return nil
+		}
+		a.lastFailure.Store(&history.Event{Key: "the cluster", Node: a.replicas[0].Name, Msg: err.Error()})
+		if !nemesis.Sleep(ctx, 4*retryWait) {
+			return fmt.Errorf("create the cluster: %w", err)
+		}
+	}
 }
 
 // Keys returns the keys that clients use. See [Config.FreshKeys].
@@ -213,6 +240,10 @@ func (a *Arena) eachKey(ctx context.Context, do func(context.Context, Replica, s
 
 // explore finds out what the fleet can do.
 func (a *Arena) explore(ctx context.Context) error {
+	// Replicas that only forward to each other may not have connected yet.
+	for _, r := range a.replicas {
+		a.answers(r)
+	}
 	for _, kind := range a.cfg.Kinds {
 		kind = plan.FleetKind(kind)
 		why, err := a.can(ctx, kind)
@@ -239,19 +270,23 @@ func (a *Arena) can(ctx context.Context, kind string) (why string, err error) {
 		return a.try(ctx, kind, s.Pause, s.Resume, func() error { return shows(ctx, s, last, nemesis.Stopped) })
 	case len(a.replicas) == 1 && len(a.cfg.Relays) == 0:
 		return "a single replica has no links", nil
-	case a.relays.Made() == 0:
-		return "no replica has dialed a relay. Connect through {dial}, {cluster} or --relay (in Go, Peer.Dial or Replica.Relays)", nil
+	case len(a.peerLinks(a.replicas)) == 0 && !slices.ContainsFunc(slices.Collect(maps.Keys(a.cfg.Relays)), a.reached):
+		return "no replica has dialed a relay. Connect through {members}, {cluster} or --relay (in Go, Peer.Advertise or Replica.Relays)", nil
 	}
 	return "", nil
 }
 
 func (a *Arena) try(ctx context.Context, kind string, strike, heal func(context.Context, string) error, probe func() error) (why string, err error) {
 	last := a.replicas[len(a.replicas)-1].Name
+	begun := a.rec.now()
 	if err := strike(ctx, last); errors.Is(err, errors.ErrUnsupported) {
 		return fmt.Sprintf("the adapter does not support it: %v", err), nil
 	} else if err != nil {
 		return "", err
 	}
+	id := a.rec.id()
+	a.rec.write(history.Event{T: begun, Kind: history.Fault, F: kind, ID: id, Targets: []string{last}, Msg: "trial"})
+	defer a.rec.write(history.Event{Kind: history.Heal, ID: id})
 	return "", errors.Join(probe(), heal(ctx, last))
 }
 
@@ -294,7 +329,10 @@ func (a *Arena) Carry(ctx context.Context, p *plan.Plan, out *history.Writer, te
 		return err
 	}
 	a.noteUntested(p)
-	switch err := a.phases(ctx, p); {
+	direct := a.directLinks()
+	err := a.phases(ctx, p)
+	a.noteUncutLinks(append(direct, a.directLinks()...))
+	switch {
 	case err != nil:
 		return err
 	case ctx.Err() != nil:

@@ -1,15 +1,12 @@
 package fleet
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
-	"strconv"
 	"sync"
 	"time"
 
@@ -22,55 +19,6 @@ const (
 	listsOneIn  = 12   // requests is a list
 	mostTwice   = 1000 // values of a list are told that are there more than once
 )
-
-// A counter gives each write of a key a value of its own, from 1 on.
-type counter struct {
-	mu   sync.Mutex
-	last map[string]uint64
-
-	inFlight sync.Map // the value of each write in flight, by its ID
-}
-
-func newCounter() *counter { return &counter{last: make(map[string]uint64)} }
-
-func (c *counter) next(key string) uint64 {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.last[key]++
-	return c.last[key]
-}
-
-// skip leaves some values out.
-func (c *counter) skip(key string, n uint64) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.last[key] += n
-}
-
-// distinctive is the lowest value that is unlikely to be in a message by chance.
-const distinctive = 10_000
-
-// makeDistinctive skips to values that [counter.appearIn] recognizes.
-func (c *counter) makeDistinctive(keys []string) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for _, key := range keys {
-		c.last[key] = max(c.last[key], distinctive)
-	}
-}
-
-// appearIn reports whether a message contains the value of a write in flight, as decimal text or
-// as a big-endian integer.
-func (c *counter) appearIn(message []byte) bool {
-	for _, entry := range c.inFlight.Range {
-		value := entry.(uint64)
-		text, number := strconv.AppendUint(nil, value, 10), binary.BigEndian.AppendUint32(nil, uint32(value))
-		if value >= distinctive && (bytes.Contains(message, text) || bytes.Contains(message, number)) {
-			return true
-		}
-	}
-	return false
-}
 
 // load lets clients write and read until ctx ends. What is under way then has
 // an unknown outcome.
@@ -108,8 +56,14 @@ func (a *Arena) putValue(ctx context.Context, client string, r Replica, key stri
 	ctx, cancel := context.WithTimeout(ctx, a.cfg.Timeout)
 	defer cancel()
 	if a.cfg.Model != history.ModelCounter { // whose writes need not carry their value
-		a.values.inFlight.Store(e.ID, value)
-		defer a.values.inFlight.Delete(e.ID)
+		forget := a.values.track(key, value)
+		defer func() {
+			if ctx.Err() == nil {
+				forget()
+			} else { // the replica may still be working on it
+				time.AfterFunc(a.cfg.Timeout, forget)
+			}
+		}()
 	}
 	ack, err := a.cfg.Adapter.Write(ctx, r, key, e.Value)
 	if err == nil && a.cfg.Model == history.ModelLater {

@@ -58,6 +58,7 @@ func (a *Arena) checkContract(ctx context.Context) error {
 	}
 	old, prefix := a.cfg.Keys, 100_000+rand.IntN(900_000)
 	a.cfg.Keys, a.rec = nil, newRecorder()
+	a.values.blocks += 1000 + rand.Uint64N(9000) // so that values are unlikely to repeat those of earlier runs
 	for i := range old {
 		a.cfg.Keys = append(a.cfg.Keys, fmt.Sprintf("k%d%d", prefix, i+1))
 	}
@@ -196,7 +197,6 @@ func (t *trial) fill(ctx context.Context) error {
 	if t.unreadable {
 		return nil
 	}
-	t.values.skip(t.key, 10) // so that the last value differs from the number of writes
 	paged := t.key == t.cfg.Keys[0] && (t.cfg.Model == history.ModelSet || t.cfg.Model == history.ModelLater)
 	more := func(n int, took time.Duration) bool {
 		return n < 3 || paged && (n < smallPage && took < 5*time.Second || n < largePage && took < time.Second && t.cfg.Model == history.ModelSet)

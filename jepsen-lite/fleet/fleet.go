@@ -50,7 +50,7 @@ type Adapter interface {
 	Resume(ctx context.Context, r Replica) error
 
 	// Write adds a value to a key through a replica, as a client would. Each value
-	// is written once. A nil error acknowledges the write, which must then survive
+	// is written once, and to one key. A nil error acknowledges the write, which must then survive
 	// every fault. See [ErrRefused] for other errors.
 	Write(ctx context.Context, r Replica, key string, value uint64) (Ack, error)
 	// Read returns all values of a key through a replica. They must include every
@@ -83,6 +83,9 @@ type Replica struct {
 
 	// Listen has one HOST:PORT for each of the configured ports.
 	Listen []string
+	// Advertise has the address under which the other replicas know each one in Listen.
+	// See [Peer.Advertise].
+	Advertise []string
 	// Peers lists all replicas, including this one.
 	Peers []Peer
 	// Relays has the address that this replica must dial for each server in the
@@ -93,8 +96,13 @@ type Replica struct {
 // A Peer describes how one replica reaches another.
 type Peer struct {
 	Name string
-	// Listen has the peer's public addresses, which are the same for all replicas.
+	// Listen has the addresses on which the peer listens. No network fault affects a
+	// connection to them.
 	Listen []string
+	// Advertise has a relay for each address in Listen, which is the same for all replicas.
+	// The relay identifies the calling replica by its socket, and injects that link's faults.
+	// This needs Linux and [Processes]. Otherwise the connections pass without faults.
+	Advertise []string
 	// Dial has a relay for each address in Listen. Only this replica may dial it, and
 	// network faults are injected there. For the replica itself it equals Listen.
 	Dial []string
@@ -165,13 +173,13 @@ func (p *Processes) Resume(_ context.Context, r Replica) error {
 	return p.signal(r, (*child.Child).Continue)
 }
 
-func (p *Processes) pausedProcesses(r Replica) procs.IDs {
+func (p *Processes) processes(name string) procs.IDs {
 	if p == nil {
 		return nil // the adapter overrides all methods
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if c := p.running[r.Name]; c != nil && !c.Ended() {
+	if c := p.running[name]; c != nil && !c.Ended() {
 		return append(procs.Descendants(c.Pid()), c.Pid())
 	}
 	return nil
@@ -196,7 +204,7 @@ func alone(r Replica, c *child.Child) error {
 	if err == nil {
 		err = errors.New("exit status 0")
 	}
-	return fmt.Errorf("%s exited unexpectedly: %w, see %s", r.Name, err, r.Log)
+	return fmt.Errorf("%s exited unexpectedly: %w, see %s\n%s", r.Name, err, r.Log, procs.LastLines(r.Log))
 }
 
 // The folders of a fleet, in that of its run.
@@ -207,7 +215,8 @@ const (
 )
 
 // makeReplicas lays out a fleet: folders, relays between them, and the replicas' addresses.
-func makeReplicas(c Config, addrs []string, relays *relay.Net) ([]Replica, error) {
+func (a *Arena) makeReplicas(addrs []string) ([]Replica, error) {
+	c, relays := a.cfg, a.relays
 	replicas := make([]Replica, c.Replicas)
 	for i := range replicas {
 		name, r := plan.ReplicaName(i), &replicas[i]
@@ -221,6 +230,13 @@ func makeReplicas(c Config, addrs []string, relays *relay.Net) ([]Replica, error
 			}
 		}
 		relays.Place(name, r.Listen...)
+		for port := range r.Listen {
+			front, err := relays.Front(name, port, a.identify)
+			if err != nil {
+				return nil, err
+			}
+			r.Advertise = append(r.Advertise, front)
+		}
 		r.Relays = make(map[string]string)
 		for server, addr := range c.Relays {
 			relays.Place(server, addr)
@@ -238,7 +254,7 @@ func introduce(replicas []Replica, relays *relay.Net) error {
 	for i := range replicas {
 		r := &replicas[i]
 		for _, other := range replicas {
-			peer := Peer{Name: other.Name, Listen: other.Listen, Dial: other.Listen}
+			peer := Peer{Name: other.Name, Listen: other.Listen, Advertise: other.Advertise, Dial: other.Listen}
 			if other.Name != r.Name {
 				peer.Dial = make([]string, len(other.Listen))
 				for port := range other.Listen {

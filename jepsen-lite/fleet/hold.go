@@ -36,7 +36,8 @@ type hold struct {
 	certain bool     // what is held is known to be a write
 	at      []string // the servers that it goes to
 	conns   []string // the relayed connections that hold it
-	paused  bool     // the way has paused the victim
+	keys    []string // of the writes that a relay has recognized
+	files   listing  // the unfinished files at which the way has paused the victim
 	release nemesis.Heal
 }
 
@@ -109,7 +110,6 @@ func (m *aimer) noteHolds() {
 // can be a tiny part of a request. It uses the first way that applies, and stores the result
 // in t.held. The forwarders keep further writes in flight.
 func (t *attempt) pauseMidWrite(ctx context.Context, forwarders []Replica) (resume nemesis.Heal, err error) {
-	t.values.makeDistinctive(t.keys)
 	var reasons []string
 	for _, w := range []way{t.holds.first, (t.holds.first + 1) % inCluster, inCluster} {
 		if w == inProcess {
@@ -129,7 +129,7 @@ func (t *attempt) pauseMidWrite(ctx context.Context, forwarders []Replica) (resu
 		}
 		t.held.err = inapplicable(strings.Join(reasons, "; "))
 	}
-	if !t.held.paused {
+	if len(t.held.files) == 0 {
 		if err := t.cfg.Adapter.Pause(ctx, t.victim); err != nil {
 			return nil, fmt.Errorf("pause %s: %w", t.victim.Name, err)
 		}
@@ -151,12 +151,17 @@ func (t *attempt) holdInRelay(ctx context.Context, w way, forwarders []Replica) 
 		return hold{err: inapplicable("the fault partition is not selected")}, nil
 	}
 	t.stopStreams() // of an earlier way
-	writers, undelay, err := t.stagger(ctx, h.at)
+	requests := links([]string{t.victim.Name}, h.at)
+	writers, undelay, err := t.stagger(ctx, t.victim, t.keys, requests)
 	if err != nil {
 		return h, err
 	}
-	requests := links([]string{t.victim.Name}, h.at)
-	tr := t.setTrap(requests, requests)
+	var tr *trap
+	if t.scenario == plan.Overlap { // which needs a held write for as many keys as possible
+		tr = t.trapWrites(requests)
+	} else {
+		tr = t.setTrap(requests, requests)
+	}
 	tr.closeWithin(ctx, t.recognitionTime())
 	h.release = t.healOnce(t.record(plan.Partition, requests), func(ctx context.Context) error {
 		tr.release()
@@ -164,8 +169,9 @@ func (t *attempt) holdInRelay(ctx context.Context, w way, forwarders []Replica) 
 		nemesis.Sleep(ctx, settleTime) // the write lands before its sender can cancel it
 		return err
 	})
-	for closed := time.Now(); !h.certain && time.Since(closed) < t.ttl/4 && nemesis.Sleep(ctx, stepDelay); {
-		if h.conns, h.certain = tr.caught(); !h.certain && writers.flowsSince(closed) {
+	for closed := time.Now(); len(h.keys) == 0 && time.Since(closed) < t.ttl/4 && nemesis.Sleep(ctx, stepDelay); {
+		h.conns, h.keys = tr.caught()
+		if len(h.keys) == 0 && writers.flowsSince(closed) {
 			return hold{err: inapplicable("writes do not wait for " + strings.Join(h.at, " or "))}, h.release(ctx)
 		}
 	}
@@ -174,8 +180,33 @@ func (t *attempt) holdInRelay(ctx context.Context, w way, forwarders []Replica) 
 	}
 	t.stream(ctx, t.write, t.keys, append([]Replica{t.victim}, forwarders...), 0)
 	nemesis.Sleep(ctx, underWay)
-	h.conns, h.certain = tr.caught()
+	h.conns, h.keys = tr.caught()
+	h.certain = len(h.keys) > 0
 	return h, nil
+}
+
+// confirmHeld checks after a takeover that the victim's write is still pending. A file that has
+// changed meanwhile was another replica's, or its last system call had already begun.
+func (h *hold) confirmHeld() {
+	if len(h.files) == 0 {
+		return
+	}
+	h.files = h.files.unchanged()
+	if len(h.files) == 0 {
+		h.err = errors.New("the unfinished file did not last until the takeover")
+	}
+}
+
+// confirmLanded waits up to limit for the resumed victim to finish one of the held files.
+func (h *hold) confirmLanded(ctx context.Context, limit time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	for len(h.files) > 0 && len(h.files.unchanged()) == len(h.files) {
+		if !nemesis.Sleep(ctx, retryWait) {
+			h.err = errors.New("the resumed owner did not finish the unfinished file")
+			return
+		}
+	}
 }
 
 // expireSessions lets a paused victim lose a lock that lasts as long as its connection, such as

@@ -117,7 +117,6 @@ func relayedAttempt(t *testing.T, servers ...string) (try *attempt, last func() 
 func TestRelayHoldsTheWriteAmongOtherMessages(t *testing.T) {
 	for name, w := range map[string]way{"redis": inRelay, plan.ClusterRelay: inCluster} {
 		try, last := relayedAttempt(t, name)
-		try.values.makeDistinctive(try.keys)
 		h, err := try.holdInRelay(t.Context(), w, nil)
 		if err != nil || h.err != nil || !h.certain || last() != "get" {
 			t.Errorf("%s: got %+v, %v after the step %q; want a certain hold after get", name, h, err, last())
@@ -127,7 +126,6 @@ func TestRelayHoldsTheWriteAmongOtherMessages(t *testing.T) {
 
 func TestResponseToTheWriteIsHeld(t *testing.T) {
 	try, last := relayedAttempt(t, "db")
-	try.values.makeDistinctive(try.keys)
 	if _, err := try.holdResponses(t.Context(), true); err != nil {
 		t.Fatal(err)
 	}

@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"maps"
 	"net"
+	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -62,6 +63,16 @@ func (idle listing) unfinished(dir string) listing {
 	maps.DeleteFunc(files, func(path string, empty bool) bool {
 		wasEmpty, existed := idle[path]
 		return existed && (wasEmpty || !empty)
+	})
+	return files
+}
+
+// unchanged returns the files that still exist, and have not been filled or emptied.
+func (l listing) unchanged() listing {
+	files := maps.Clone(l)
+	maps.DeleteFunc(files, func(path string, empty bool) bool {
+		info, err := os.Lstat(path)
+		return err != nil || empty != (info.Size() == 0)
 	})
 	return files
 }
@@ -131,7 +142,7 @@ func (t *attempt) holdInProcess(ctx context.Context, forwarders []Replica) (hold
 	idle, before := listFiles(t.victim.Shared), directoryTimes(t.victim.Shared)
 	writers := t.burst(ctx, forwarders)
 	start, served := time.Now(), writers.successes.Load()
-	h := t.holdThreads(len(idle) > 0)
+	h := t.holdThreads(t.victim, len(idle) > 0, nil)
 	served = writers.successes.Load() - served
 	traced := !errors.Is(h.err, errors.ErrUnsupported)
 	if traced && h.err != nil && writers.flowsSince(start) {
@@ -140,11 +151,11 @@ func (t *attempt) holdInProcess(ctx context.Context, forwarders []Replica) (hold
 	if !errors.Is(h.err, errors.ErrUnsupported) {
 		return h, nil
 	}
-	paused, err := t.pauseAtNewFile(ctx, idle)
+	files, err := t.pauseAtNewFile(ctx, idle)
 	createsFiles := len(idle) > 0 && !maps.EqualFunc(before, directoryTimes(t.victim.Shared), time.Time.Equal)
 	switch {
-	case paused:
-		return hold{certain: true, paused: true}, nil
+	case len(files) > 0:
+		return hold{certain: true, files: files}, nil
 	case createsFiles && traced && served < convincingWrites:
 		h.err = errors.New("neither ptrace nor a pause found an unfinished file in the shared directory")
 	case errors.Is(err, errSlowPauses):
@@ -164,9 +175,9 @@ var errSlowPauses = errors.New("pauses take too long to find an unfinished file"
 // pauseAtNewFile pauses and resumes the victim for a quarter of the TTL, or for up to two
 // TTLs if a busy machine needs that long for minPauses. It leaves the victim paused as soon
 // as the shared directory shows an unfinished write.
-func (t *attempt) pauseAtNewFile(ctx context.Context, idle listing) (paused bool, err error) {
+func (t *attempt) pauseAtNewFile(ctx context.Context, idle listing) (unfinished listing, err error) {
 	if len(idle) == 0 {
-		return false, nil
+		return nil, nil
 	}
 	start := time.Now()
 	findWrites := idle.writeFinder(ctx, t.victim.Shared, t.ttl/4)
@@ -176,15 +187,16 @@ func (t *attempt) pauseAtNewFile(ctx context.Context, idle listing) (paused bool
 			break
 		}
 		if err := t.cfg.Adapter.Pause(ctx, t.victim); err != nil {
-			return false, err
+			return nil, err
 		}
 		nemesis.Sleep(ctx, stepTime)
-		if len(lasting(ctx, settleTime, findWrites)) > 0 { // the files of other owners come and go
-			return true, nil
+		unfinished = lasting(ctx, settleTime, findWrites) // the files of other owners come and go
+		if len(unfinished) > 0 {
+			return unfinished, nil
 		}
 		resumed := time.Now()
 		if err := t.cfg.Adapter.Resume(ctx, t.victim); err != nil {
-			return false, err
+			return nil, err
 		}
 		took := time.Since(resumed)
 		if pauses == 0 || took < fastest {
@@ -195,30 +207,27 @@ func (t *attempt) pauseAtNewFile(ctx context.Context, idle listing) (paused bool
 		}
 	}
 	if fastest > slowResume {
-		return false, errSlowPauses
+		return nil, errSlowPauses
 	}
-	return false, nil
+	return nil, nil
 }
 
-// holdThreads stops the victim's threads that are about to write, if the harness has started
+// holdThreads stops a replica's threads that are about to write, if the harness has started
 // its processes.
-func (t *attempt) holdThreads(hasFiles bool) (h hold) {
-	target := procs.Target{Dir: t.victim.Dir, Limit: t.ttl / 2, IsWrite: t.values.appearIn}
+func (t *attempt) holdThreads(r Replica, hasFiles bool, attached func()) (h hold) {
+	target := procs.Target{Processes: t.processesOf(r.Name), Dir: r.Dir, Limit: t.ttl / 2, IsWrite: t.values.appearIn, Attached: attached}
 	if hasFiles {
-		target.Shared = t.victim.Shared
+		target.Shared = r.Shared
 	}
-	switch a := t.cfg.Adapter.(type) {
-	case interface{ pausedProcesses(Replica) procs.IDs }: // it embeds Processes
-		target.Processes = a.pausedProcesses(t.victim)
-	case interface{ PausedProcesses(Replica) procs.IDs }: // the command's
-		target.Processes = a.PausedProcesses(t.victim)
+	if a, ok := t.cfg.Adapter.(interface{ PausedProcesses(Replica) procs.IDs }); ok { // the command's
+		target.Processes = a.PausedProcesses(r)
 	}
-	addrs := []string{t.victim.Relays[plan.ClusterRelay]}
+	addrs := []string{r.Relays[plan.ClusterRelay]}
 	if t.may(plan.Partition) { // then the relays hold what goes through them
-		addrs = slices.Collect(maps.Values(t.victim.Relays))
+		addrs = slices.Collect(maps.Values(r.Relays))
 	}
-	for _, p := range t.victim.Peers {
-		addrs = slices.Concat(addrs, p.Listen, p.Dial)
+	for _, p := range r.Peers {
+		addrs = slices.Concat(addrs, p.Listen, p.Advertise, p.Dial)
 	}
 	for _, addr := range addrs {
 		_, port, _ := net.SplitHostPort(addr) // there may be no cluster relay

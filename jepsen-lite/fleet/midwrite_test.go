@@ -69,7 +69,8 @@ func TestPauseAtNewFile(t *testing.T) {
 				}}
 				a := &attempt{aimer: &aimer{target: newTarget(arena), ttl: ttl}, victim: Replica{Shared: dir}}
 				start := time.Now()
-				paused, err := a.pauseAtNewFile(t.Context(), listing{filepath.Join(dir, "k1"): false})
+				files, err := a.pauseAtNewFile(t.Context(), listing{filepath.Join(dir, "k1"): false})
+				paused := len(files) > 0
 				if took := time.Since(start); (err == errSlowPauses) != (c.resumeTakes > 0) || paused != c.wantPaused || took > c.wantWithin {
 					t.Errorf("paused is %t after %v (error %v), want %t within %v", paused, took, err, c.wantPaused, c.wantWithin)
 				}

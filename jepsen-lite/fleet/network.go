@@ -16,6 +16,9 @@ import (
 // The bounds of the rounds in which lostResponse resets connections.
 const minLostRounds, maxLostRounds = 2, 6
 
+// electionTime is what hashicorp/raft and etcd usually need to replace a leader.
+const electionTime = 3 * time.Second
+
 // servers returns the names of the relays that the victim has dialed. Any of them may hold
 // the lock, the data, or both.
 func (t *attempt) servers() []string {
@@ -27,7 +30,7 @@ func (t *attempt) servers() []string {
 // that could be only a store is spared once.
 func (t *attempt) lockServers() [][]string {
 	servers := t.servers()
-	hasPeers := slices.ContainsFunc(t.others, func(r Replica) bool { return t.relays.Dialed(t.victim.Name, r.Name) })
+	hasPeers := len(t.peerLinks(t.replicas)) > 0
 	switch {
 	case slices.Contains(servers, plan.ClusterRelay):
 		return [][]string{{plan.ClusterRelay}}
@@ -59,6 +62,9 @@ func (t *attempt) lateRenewal(ctx context.Context) (result error) {
 		if i == 0 || err == nil {
 			result = err
 		}
+		if err == nil && len(servers) == 0 && t.epochs {
+			break // the peers hold the leases
+		}
 	}
 	return result
 }
@@ -77,10 +83,19 @@ func (t *attempt) isolate(ctx context.Context, from []string) error {
 	if _, err := t.inject(ctx, plan.Fault{Kind: plan.Partition, Targets: links(self, from)}); err != nil {
 		return err
 	}
+	arrived := time.Now().Add(t.ttl / 3) // the delayed responses
 	t.stream(ctx, t.read, t.keys, []Replica{t.victim}, t.ttl/50)
-	// There is no takeover if renewals bypass the relays, so the wait is short.
 	owned := t.stalled(ctx)
-	if err := t.takeOver(ctx, owned, min(t.limit, 2*t.ttl+time.Second)); err != nil {
+	limit := 2*t.ttl + time.Second // short, because there is no takeover if renewals bypass the relays
+	if len(owned) > 0 && len(t.peerLinks(t.replicas)) > 0 {
+		// The victim must not learn of its successor from its peers, which may first need an election.
+		nemesis.Sleep(ctx, time.Until(arrived))
+		if _, err := t.inject(ctx, plan.Fault{Kind: plan.Partition, Targets: links(names(t.others), self)}); err != nil {
+			return err
+		}
+		limit += electionTime
+	}
+	if err := t.takeOver(ctx, owned, min(t.limit, limit)); err != nil {
 		return err
 	}
 	nemesis.Sleep(ctx, t.ttl/10)
@@ -134,7 +149,7 @@ func (t *attempt) lostResponse(ctx context.Context) error {
 // holdResponses lets the victim's writes reach its servers, and holds the responses.
 func (t *attempt) holdResponses(ctx context.Context, atValue bool) (*stream, error) {
 	self, servers := []string{t.victim.Name}, t.servers()
-	writers, _, err := t.stagger(ctx, servers)
+	writers, _, err := t.stagger(ctx, t.victim, t.keys, links(self, servers))
 	if err != nil {
 		return nil, err
 	}

@@ -25,6 +25,8 @@ type elusive struct {
 	ttl      time.Duration
 	caughtIn uint64
 	journal  string // a file that exists during a write, or empty
+	vanishes bool   // the unfinished file disappears during the pause
+	stays    bool   // it remains after the pause
 	mu       sync.Mutex
 	lease    Ack
 	pausedAt map[string]time.Time
@@ -47,6 +49,9 @@ func (s *elusive) Write(ctx context.Context, r Replica, _ string, _ uint64) (Ack
 		return Ack{}, errors.New("the owner does not respond")
 	} else if paused {
 		s.lease = Ack{Owner: r.Name, Epoch: s.lease.Epoch + 1}
+		if s.vanishes {
+			return s.lease, os.RemoveAll(filepath.Join(r.Shared, "unfinished"))
+		}
 	}
 	return s.lease, nil
 }
@@ -65,20 +70,25 @@ func (s *elusive) Resume(_ context.Context, r Replica) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.pausedAt, r.Name)
+	if s.stays {
+		return nil
+	}
 	return os.RemoveAll(filepath.Join(r.Shared, "unfinished"))
 }
 
 func TestFailedHoldIsRetried(t *testing.T) {
 	for name, c := range map[string]struct {
-		caughtIn uint64 // each try raises the epoch by 2
-		tries    int
-		achieved bool
-		sqlite   bool
+		caughtIn                uint64 // each try raises the epoch by 2
+		tries                   int
+		achieved                bool
+		sqlite, vanishes, stays bool
 	}{
-		"held in the first try":    {caughtIn: 1, tries: 1, achieved: true},
-		"held in the third try":    {caughtIn: 5, tries: 3, achieved: true},
-		"never held":               {caughtIn: 100, tries: 1 + extraLateWrites},
-		"no way applies to SQLite": {caughtIn: 100, tries: 1, achieved: true, sqlite: true},
+		"held in the first try":     {caughtIn: 1, tries: 1, achieved: true},
+		"held in the third try":     {caughtIn: 5, tries: 3, achieved: true},
+		"never held":                {caughtIn: 100, tries: 1 + extraLateWrites},
+		"gone before the takeover":  {caughtIn: 1, tries: 1 + extraLateWrites, vanishes: true},
+		"not finished by the owner": {caughtIn: 1, tries: 1 + extraLateWrites, stays: true},
+		"no way applies to SQLite":  {caughtIn: 100, tries: 1, achieved: true, sqlite: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			shared := t.TempDir()
@@ -86,7 +96,7 @@ func TestFailedHoldIsRetried(t *testing.T) {
 				t.Fatal(err)
 			}
 			synctest.Test(t, func(t *testing.T) {
-				service := &elusive{ttl: time.Second, caughtIn: c.caughtIn, lease: Ack{Owner: "r1", Epoch: 1}, pausedAt: make(map[string]time.Time)}
+				service := &elusive{ttl: time.Second, caughtIn: c.caughtIn, vanishes: c.vanishes, stays: c.stays, lease: Ack{Owner: "r1", Epoch: 1}, pausedAt: make(map[string]time.Time)}
 				if c.sqlite {
 					service.journal = filepath.Join(shared, "k-journal")
 				}

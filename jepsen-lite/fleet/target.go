@@ -9,7 +9,6 @@ import (
 	"sync"
 	"time"
 
-	"example.com/tenure/jepsen-lite/history"
 	"example.com/tenure/jepsen-lite/nemesis"
 	"example.com/tenure/jepsen-lite/plan"
 )
@@ -29,11 +28,12 @@ type target struct {
 	processes *nemesis.Processes
 	mu        sync.Mutex
 	paused    map[string]bool
-	silent    map[string]bool // it did not listen either before it was killed
+	silent    map[string]bool        // it did not listen either before it was killed
+	watches   map[uint64]func() bool // by the ID of an active network fault: whether its links had a connection
 }
 
 func newTarget(a *Arena) *target {
-	s := &target{Arena: a, paused: make(map[string]bool), silent: make(map[string]bool)}
+	s := &target{Arena: a, paused: make(map[string]bool), silent: make(map[string]bool), watches: make(map[uint64]func() bool)}
 	s.processes = &nemesis.Processes{Hosts: s}
 	return s
 }
@@ -133,9 +133,6 @@ func (s *target) Resolve(what string) string {
 	}
 	return owner
 }
-
-// Record writes an event.
-func (s *target) Record(e history.Event) { s.rec.write(e) }
 
 // NextID returns an id.
 func (s *target) NextID() uint64 { return s.rec.id() }

@@ -16,39 +16,20 @@ import (
 type trap struct {
 	close, release func()
 	closed         <-chan struct{}
+	released       <-chan struct{}
+	stops          []func() // of its interceptors
 
 	mu     sync.Mutex
 	held   []string // the connections with a held message
 	writes []string // those whose held message contains a write's value
+	keys   []string // of these writes
 }
 
-// setTrap sets a trap on the links in hold. It closes as soon as a message on a link in watch
-// contains the value of a write in flight.
-func (t *attempt) setTrap(hold, watch []string) *trap {
+func (t *attempt) newTrap() *trap {
 	closed, released := make(chan struct{}), make(chan struct{})
-	tr := &trap{closed: closed, close: sync.OnceFunc(func() { close(closed) })}
-	var stops []func()
-	intercept := func(links []string, see func(conn string, data []byte)) {
-		for _, link := range links {
-			from, to, _ := plan.Ends(link)
-			stops = append(stops, t.relays.Intercept(from, to, see))
-		}
-	}
-	intercept(watch, func(_ string, data []byte) {
-		if t.values.appearIn(data) {
-			tr.close()
-		}
-	})
-	intercept(hold, func(conn string, data []byte) {
-		select {
-		case <-closed:
-			tr.note(conn, t.values.appearIn(data))
-			<-released
-		default:
-		}
-	})
+	tr := &trap{closed: closed, released: released, close: sync.OnceFunc(func() { close(closed) })}
 	tr.release = sync.OnceFunc(func() {
-		for _, stop := range stops {
+		for _, stop := range tr.stops {
 			stop()
 		}
 		close(released)
@@ -57,24 +38,73 @@ func (t *attempt) setTrap(hold, watch []string) *trap {
 	return tr
 }
 
-func (tr *trap) note(conn string, isWrite bool) {
-	tr.mu.Lock()
-	defer tr.mu.Unlock()
-	tr.held = append(tr.held, conn)
-	if isWrite {
-		tr.writes = append(tr.writes, conn)
+// intercept calls see for each message on the links, until the trap is released. The key is that
+// of a write whose value is in the message, or "".
+func (t *attempt) intercept(tr *trap, links []string, see func(conn, key string)) {
+	for _, link := range links {
+		from, to, _ := plan.Ends(link)
+		tr.stops = append(tr.stops, t.relays.Intercept(from, to, func(conn string, data []byte) { see(conn, t.values.keyIn(data)) }))
 	}
 }
 
-// caught returns the connections that hold a write. If no value was recognized, it returns
-// all that hold a message, and certain is false.
-func (tr *trap) caught() (conns []string, certain bool) {
+// setTrap sets a trap on the links in hold. It closes as soon as a message on a link in watch
+// contains the value of a write in flight.
+func (t *attempt) setTrap(hold, watch []string) *trap {
+	tr := t.newTrap()
+	t.intercept(tr, watch, func(_, key string) {
+		if key != "" {
+			tr.close()
+		}
+	})
+	t.intercept(tr, hold, func(conn, key string) {
+		if tr.isClosed() {
+			tr.hold(conn, key)
+		}
+	})
+	return tr
+}
+
+// trapWrites sets a trap that holds the messages with a write's value even before it is closed.
+func (t *attempt) trapWrites(links []string) *trap {
+	tr := t.newTrap()
+	t.intercept(tr, links, func(conn, key string) {
+		if key != "" || tr.isClosed() {
+			tr.hold(conn, key)
+		}
+	})
+	return tr
+}
+
+func (tr *trap) isClosed() bool {
+	select {
+	case <-tr.closed:
+		return true
+	default:
+		return false
+	}
+}
+
+// hold records a message, and blocks until the trap is released.
+func (tr *trap) hold(conn, key string) {
+	tr.mu.Lock()
+	tr.held = append(tr.held, conn)
+	if key != "" {
+		tr.writes = append(tr.writes, conn)
+		tr.keys = append(tr.keys, key)
+	}
+	tr.mu.Unlock()
+	<-tr.released
+}
+
+// caught returns the connections that hold a write, and the keys of these writes. If no value was
+// recognized, it returns all connections that hold a message, and no key.
+func (tr *trap) caught() (conns, keys []string) {
 	tr.mu.Lock()
 	defer tr.mu.Unlock()
 	if len(tr.writes) > 0 {
-		return slices.Clone(tr.writes), true
+		return slices.Clone(tr.writes), slices.Clone(tr.keys)
 	}
-	return slices.Clone(tr.held), false
+	return slices.Clone(tr.held), nil
 }
 
 // closeWithin waits up to limit for a write to close the trap, and then closes it anyway.
@@ -87,24 +117,24 @@ func (tr *trap) closeWithin(ctx context.Context, limit time.Duration) {
 	tr.close()
 }
 
-// stepDelay is added to each of the victim's messages during [attempt.stagger].
+// stepDelay is added to each of a replica's messages during [attempt.stagger].
 const stepDelay = 20 * time.Millisecond
 
-// stagger keeps one write per key in flight at the victim. A request can take several steps,
+// stagger keeps one write per key in flight at a replica. A request can take several steps,
 // such as lock, read, write and unlock, and a relay need not understand which one it sees.
-// So a delay makes all steps equally long, and each key starts one step after the previous
-// one. At any later instant, the keys are at different steps.
-func (t *attempt) stagger(ctx context.Context, servers []string) (writers *stream, undelay nemesis.Heal, err error) {
+// So a delay on the links in requests makes all steps equally long, and each key starts one step
+// after the previous one. At any later instant, the keys are at different steps.
+func (t *attempt) stagger(ctx context.Context, r Replica, keys, requests []string) (writers *stream, undelay nemesis.Heal, err error) {
 	undelay = func(context.Context) error { return nil }
 	if t.may(plan.Slow) {
-		slow := plan.Fault{Kind: plan.Slow, Targets: links([]string{t.victim.Name}, servers), Delay: plan.Duration(min(stepDelay, t.ttl/50))}
+		slow := plan.Fault{Kind: plan.Slow, Targets: requests, Delay: plan.Duration(min(stepDelay, t.ttl/50))}
 		if undelay, err = t.inject(ctx, slow); err != nil {
 			return nil, nil, err
 		}
 	}
 	writers = t.stream(ctx, t.write, nil, nil, 0)
-	for _, key := range t.keys {
-		writers.add(key, t.victim)
+	for _, key := range keys {
+		writers.add(key, r)
 		nemesis.Sleep(ctx, min(stepDelay, t.ttl/50))
 	}
 	return writers, undelay, nil

@@ -105,6 +105,9 @@ const (
 	Untested    = "untested"     // Msg names a check or a scenario that the configuration leaves out, and what would enable it
 )
 
+// NoConnection is the Msg of a [Heal] if no connection used the fault's links. Reports omit such a fault.
+const NoConnection = "no connection"
+
 // SlowScenarios starts the Msg of a [NotAchieved] note if the scenarios took over twice their planned time.
 const SlowScenarios = "short races: "
 

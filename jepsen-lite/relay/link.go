@@ -10,6 +10,7 @@ import (
 	"os"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"example.com/tenure/jepsen-lite/nemesis"
@@ -66,6 +67,7 @@ type link struct {
 	free    time.Time     // when a throttled link takes the next bytes
 
 	interceptors []*interceptor // replaced at each change
+	accepted     atomic.Int64   // the connections that either host has opened, without probes
 }
 
 func newLink() *link { return &link{changed: make(chan struct{})} }

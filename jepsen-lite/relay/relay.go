@@ -209,17 +209,26 @@ func (r *route) accept(ctx context.Context) {
 		if err != nil {
 			return
 		}
-		c := &connection{route: r, near: near, done: make(chan struct{})}
-		c.target, c.probe = r.net.target(ends(near.RemoteAddr(), near.LocalAddr()), r.to, r.port)
-		if !r.add(c) {
-			c.reset()
-			return
-		}
-		go func() {
-			defer r.remove(c)
-			c.serve(ctx)
-		}()
+		r.start(ctx, near)
 	}
+}
+
+// start relays an accepted connection in the background.
+func (r *route) start(ctx context.Context, near *net.TCPConn) {
+	c := &connection{route: r, near: near, done: make(chan struct{})}
+	c.target, c.probe = r.net.target(c.name(), r.to, r.port)
+	if !r.add(c) {
+		c.reset()
+		return
+	}
+	if c.probe == nil {
+		r.there.accepted.Add(1)
+		r.back.accepted.Add(1)
+	}
+	go func() {
+		defer r.remove(c)
+		c.serve(ctx)
+	}()
 }
 
 func (r *route) add(c *connection) bool {

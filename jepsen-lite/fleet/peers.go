@@ -1,0 +1,122 @@
+package fleet
+
+import (
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+
+	"example.com/tenure/internal/procs"
+	"example.com/tenure/jepsen-lite/history"
+	"example.com/tenure/jepsen-lite/plan"
+)
+
+// This file assigns connections to replicas, and records which of them the faults could reach.
+
+// processesOf returns all processes of a replica, or nil unless the harness has started them.
+func (a *Arena) processesOf(name string) procs.IDs {
+	switch adapter := a.cfg.Adapter.(type) {
+	case interface{ processes(string) procs.IDs }: // it embeds Processes
+		return adapter.processes(name)
+	case interface{ AllProcesses(string) procs.IDs }: // the command's
+		return adapter.AllProcesses(name)
+	}
+	return nil
+}
+
+// identify returns the replica that has opened a connection to an advertised address, or "".
+func (a *Arena) identify(caller, front netip.AddrPort) string {
+	socket := procs.FindSocket(caller, front)
+	for i := range a.cfg.Replicas {
+		if name := plan.ReplicaName(i); a.processesOf(name).Sockets()[socket] {
+			return name
+		}
+	}
+	return ""
+}
+
+// peerLinks returns the links between some replicas on which a relay has carried a connection.
+func (a *Arena) peerLinks(among []Replica) []string {
+	return slices.DeleteFunc(links(names(among), names(among)), func(link string) bool {
+		from, to, _ := plan.Ends(link)
+		return from == to || !a.relays.Dialed(from, to) && !a.relays.Dialed(to, from)
+	})
+}
+
+// directLinks returns the links between replicas that have a connection without a relay, as in
+// "r1>r2 ({addr2})".
+func (a *Arena) directLinks() (direct []string) {
+	listeners, connects := make(map[string]Replica), make(map[string][]string)
+	for _, r := range a.replicas {
+		var listens []string
+		listens, connects[r.Name] = a.processesOf(r.Name).Ports()
+		for _, port := range listens {
+			listeners[port] = r
+		}
+	}
+	for from, ports := range connects {
+		for _, port := range ports {
+			if to, ok := listeners[port]; ok && to.Name != from {
+				direct = append(direct, plan.Link(from, to.Name)+" ("+describePort(to, port)+")")
+			}
+		}
+	}
+	return direct
+}
+
+func describePort(r Replica, port string) string {
+	switch i := slices.IndexFunc(r.Listen, func(addr string) bool { return strings.HasSuffix(addr, ":"+port) }); i {
+	case -1:
+		return "port " + port
+	case 0:
+		return "{addr}"
+	default:
+		return "{addr" + strconv.Itoa(i+1) + "}"
+	}
+}
+
+// noteUncutLinks records the links between replicas that network faults could not reach.
+func (a *Arena) noteUncutLinks(direct []string) {
+	const fix = "give them {members} and {advertise} (in Go, Peer.Advertise)"
+	switch {
+	case len(direct) > 0:
+		slices.Sort(direct)
+		a.untested("partitions of the links %s: the replicas connect directly. To cut these links, %s", strings.Join(slices.Compact(direct), ", "), fix)
+	case len(a.replicas) < 2 || len(a.peerLinks(a.replicas)) > 0:
+	case slices.ContainsFunc(a.replicas, func(r Replica) bool { return a.relays.Dialed("", r.Name) }):
+		a.untested("partitions between replicas: no caller of an advertised address was identified as a replica. " +
+			"That needs Linux, and processes that jepsen-lite has started as its own user. Otherwise use {dial} or Peer.Dial")
+	default:
+		a.untested("partitions between replicas: none connected to another through a relay. If they talk to each other, %s", fix)
+	}
+}
+
+// Record writes an event. It marks the end of a network fault whose links had no connection.
+func (s *target) Record(e history.Event) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch e.Kind {
+	case history.Fault:
+		if (&plan.Fault{Kind: e.F}).OfLinks() {
+			s.watches[e.ID] = s.watchLinks(e.Targets)
+		}
+	case history.Heal:
+		if connected := s.watches[e.ID]; connected != nil && !connected() {
+			e.Msg = history.NoConnection
+		}
+		delete(s.watches, e.ID)
+	}
+	s.rec.write(e)
+}
+
+// watchLinks returns a function that reports whether any of the links has had a connection since.
+func (a *Arena) watchLinks(links []string) (connected func() bool) {
+	var watches []func() bool
+	for _, link := range links {
+		from, to, _ := plan.Ends(link)
+		watches = append(watches, a.relays.Watch(from, to))
+	}
+	return func() bool {
+		return slices.ContainsFunc(watches, func(connected func() bool) bool { return connected() })
+	}
+}

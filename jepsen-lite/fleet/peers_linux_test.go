@@ -1,0 +1,86 @@
+package fleet
+
+import (
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"os/exec"
+	"slices"
+	"testing"
+	"time"
+
+	"example.com/tenure/internal/freeport"
+	"example.com/tenure/jepsen-lite/history"
+	"example.com/tenure/jepsen-lite/plan"
+	"example.com/tenure/jepsen-lite/relay"
+)
+
+const envListen, envDial = "PEER_LISTEN", "PEER_DIAL"
+
+// TestMain can be a replica that listens, and keeps one connection open.
+func TestMain(m *testing.M) {
+	if os.Getenv(envListen) == "" {
+		os.Exit(m.Run())
+	}
+	l, err := net.Listen("tcp", os.Getenv(envListen))
+	if err != nil {
+		panic(err)
+	}
+	defer l.Close()
+	for end := time.Now().Add(2 * time.Minute); time.Now().Before(end); time.Sleep(retryWait) {
+		if conn, err := net.Dial("tcp", os.Getenv(envDial)); err == nil {
+			io.Copy(io.Discard, conn)
+			conn.Close()
+		}
+	}
+}
+
+// The replicas are children of shells. r1 and r2 dial r2's advertised address, and r3 dials r1 directly.
+func TestLinksBetweenPeers(t *testing.T) {
+	type unused struct{ Adapter }
+	adapter := &struct {
+		Processes
+		unused
+	}{}
+	adapter.Command = func(r Replica) *exec.Cmd {
+		dial := r.Peers[1].Advertise[0]
+		if r.Name == "r3" {
+			dial = r.Peers[0].Listen[0]
+		}
+		cmd := exec.Command("sh", "-c", `"$0"; exit`, os.Args[0])
+		cmd.Env = append(os.Environ(), envListen+"="+r.Listen[0], envDial+"="+dial)
+		return cmd
+	}
+	a := &Arena{cfg: Config{Adapter: adapter, Replicas: 3, Ports: 1, Dir: t.TempDir()}, relays: relay.New(), rec: newRecorder()}
+	defer a.relays.Close()
+	var err error
+	if a.replicas, err = a.makeReplicas([]string{freeport.For(t), freeport.For(t), freeport.For(t)}); err != nil {
+		t.Fatal(err)
+	}
+	for _, r := range a.replicas {
+		if err := adapter.Start(t.Context(), r); err != nil {
+			t.Fatal(err)
+		}
+		defer adapter.Kill(t.Context(), r)
+	}
+	const want = "[r1>r2 r2>r1] [r3>r1 ({addr})]"
+	for got, start := "", time.Now(); got != want; time.Sleep(retryWait) {
+		got = fmt.Sprint(a.peerLinks(a.replicas), a.directLinks())
+		if time.Since(start) > time.Minute {
+			t.Fatalf("the relayed and the direct links are %s, want %s", got, want)
+		}
+	}
+	try := &attempt{aimer: &aimer{target: newTarget(a)}}
+	for link, idle := range map[string]bool{"r1>r2": false, "r3>r2": true, "r3>r1": true} {
+		a.rec.early = nil
+		heal, err := try.inject(t.Context(), plan.Fault{Kind: plan.Partition, Targets: []string{link}})
+		if err == nil {
+			err = heal(t.Context())
+		}
+		marked := slices.ContainsFunc(a.rec.early, func(e history.Event) bool { return e.Msg == history.NoConnection })
+		if err != nil || marked != idle {
+			t.Errorf("the partition of %s is marked as idle: %t, want %t (error %v)", link, marked, idle, err)
+		}
+	}
+}

@@ -1,0 +1,53 @@
+package fleet
+
+import (
+	"context"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"example.com/tenure/jepsen-lite/nemesis"
+)
+
+// calmGap is the time between a client's reads of a key that some replica serves.
+const calmGap = 400 * time.Millisecond
+
+// readEverywhere reads the keys from every replica until ctx is cancelled. The reads of a key
+// become frequent while no replica serves it, so that one reaches a new owner in its first moments.
+func (m *aimer) readEverywhere(ctx context.Context, keys []string) {
+	if !m.lists {
+		return
+	}
+	var clients sync.WaitGroup
+	for _, key := range keys {
+		served := new(atomic.Int64)
+		for _, r := range m.replicas {
+			clients.Go(func() { m.keepReading(ctx, r, key, served) })
+		}
+	}
+	clients.Wait()
+}
+
+// keepReading is one client. served is the time of the key's last successful read on any replica.
+func (m *aimer) keepReading(ctx context.Context, r Replica, key string, served *atomic.Int64) {
+	var sent time.Duration
+	for nemesis.Sleep(ctx, retryWait/2+rand.N(retryWait)) {
+		calm := m.rec.now()-time.Duration(served.Load()) < calmGap
+		if m.readersWait.Load() || calm && m.rec.now()-sent < calmGap {
+			continue
+		}
+		sent = m.rec.now()
+		returned := make(chan struct{})
+		m.asking.Go(func() {
+			defer close(returned)
+			if _, err := m.list(ctx, "reader", r, key); err == nil {
+				served.Store(int64(m.rec.now()))
+			}
+		})
+		select {
+		case <-returned:
+		case <-time.After(m.ttl): // it may have been forwarded to a paused owner
+		}
+	}
+}
