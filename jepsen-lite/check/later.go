@@ -23,6 +23,7 @@ func checkLater(h *history.History, f *Finding) {
 	slow := slices.ContainsFunc(h.Events, func(e history.Event) bool {
 		return e.F == history.NotAchieved && strings.HasPrefix(e.Msg, history.SlowScenarios)
 	})
+	var longest absence // in the keys that were not decided
 	for _, key := range keysOf(byKey) {
 		writes := make(map[uint64]*history.Op)
 		var reads, acknowledged []*history.Op
@@ -75,6 +76,34 @@ func checkLater(h *history.History, f *Finding) {
 		}
 		if !decided {
 			f.unknown("%s was not read after its work was overdue, or the machine was overloaded meanwhile", key)
+			longest.update(h, acknowledged, reads)
+		}
+	}
+	if w := longest.write; w != nil {
+		f.unknown("work %d of %s was still missing %v after it was due, %s. The cause can be a bug, or an overloaded machine",
+			w.Invoke.Value, w.Invoke.Key, longest.overdue.Round(100*time.Millisecond), longest.sequel)
+	}
+}
+
+// An absence is work that a read lacked for longer than Terms.Available after it was due.
+type absence struct {
+	write   *history.Op
+	overdue time.Duration
+	sequel  string
+}
+
+// update replaces a with the longest absence of one key, if that is longer.
+func (a *absence) update(h *history.History, acknowledged, reads []*history.Op) {
+	for _, read := range reads {
+		for _, w := range acknowledged {
+			overdue := read.Call - w.Return - h.Terms.Delay
+			if overdue <= max(a.overdue, h.Terms.Available) || read.Complete.Values.Has(w.Invoke.Value) {
+				continue
+			}
+			*a = absence{w, overdue, "and in the last read"}
+			if reads[len(reads)-1].Complete.Values.Has(w.Invoke.Value) {
+				a.sequel = "but ran later"
+			}
 		}
 	}
 }

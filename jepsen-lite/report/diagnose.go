@@ -3,6 +3,7 @@ package report
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -15,12 +16,13 @@ import (
 // The mistakes that most often explain a violation in a user's service, which need not use Tenure.
 const (
 	lateOverwrite = "the store accepted a write from an old owner. Check the epoch in the store (a fencing token), atomically with each write."
-	lateAck       = "an old owner acknowledged a write after its successor had loaded the data. A new owner must lock out older epochs before it loads, and an owner must check its lease after each write."
+	lateAck       = "an old owner's write was stored after its successor had loaded the data. A new owner must lock out older epochs before it loads, and an owner must check its lease after each write."
 	earlyAck      = "a write is acknowledged before it is stored."
 	staleState    = "an owner started from old state. Drop caches with the lease, and lock out older epochs before loading the data."
 	staleOwner    = "an owner served after its lease or lock had ended. Check it for every request, also for reads."
 	lateFence     = "an owner overestimates its lease. Count it from before the renewal is sent, and keep a margin."
 	staleRead     = "a read is served from an old copy, such as a cache or a replica that is not the owner."
+	earlyRead     = "a new owner or leader serves reads before it has applied all earlier writes. Wait for that, in Raft with a barrier."
 	lostUpdate    = "concurrent writes to a key overwrite each other. Serialize them."
 	paginated     = "a read returns only one page of the values. Raise its limit."
 	notLoaded     = "a new owner does not load the work that its predecessor left pending."
@@ -44,6 +46,7 @@ type diagnosis struct {
 	what, how string
 	fault     *history.Span // nil if none came before
 	mistakes  []string      // those that fit the evidence; a single one is reported as likely
+	requests  []request
 }
 
 // suspect adds mistakes if the evidence fits them.
@@ -56,9 +59,10 @@ func (d *diagnosis) suspect(fits bool, mistakes ...string) {
 }
 
 // suspectOldOwner adds the reasons why an owner serves after its successor. A network fault
-// leaves it running, so it normally notices that its renewals fail.
-func (d *diagnosis) suspectOldOwner() {
-	d.suspect(d.fault != nil && d.fault.Event.Msg == plan.LateRenewal, lateFence)
+// leaves it running, so it normally notices that its renewals fail, unless they were delayed.
+func (d *diagnosis) suspectOldOwner(faults []history.Span) {
+	delayed := slices.ContainsFunc(faults, func(s history.Span) bool { return s.Event.F == plan.Slow })
+	d.suspect(delayed && d.fault != nil && d.fault.Event.Msg == plan.LateRenewal, lateFence)
 	d.suspect(true, staleOwner, lateFence)
 }
 
@@ -71,21 +75,24 @@ type keyEpoch struct {
 type diagnoser struct {
 	*history.History
 	byKey  map[string][]*history.Op
-	byLine map[int]*history.Op // of their completions
+	byLine map[int]*history.Op // of their invocations and completions
 	owners map[keyEpoch]string
 }
 
 func newDiagnoser(h *history.History) *diagnoser {
 	d := &diagnoser{History: h, byKey: h.ByKey(), byLine: make(map[int]*history.Op), owners: knownOwners(h)}
 	for i := range h.Ops {
-		if op := &h.Ops[i]; op.Complete != nil {
+		op := &h.Ops[i]
+		d.byLine[op.Invoke.Line] = op
+		if op.Complete != nil {
 			d.byLine[op.Complete.Line] = op
 		}
 	}
 	return d
 }
 
-// knownOwners returns the owners that responses named or that takeovers revealed.
+// knownOwners returns the owners that responses named or that takeovers revealed. If only one
+// replica has responded under each epoch, the service does not forward, and that replica is the owner.
 func knownOwners(h *history.History) map[keyEpoch]string {
 	owners := make(map[keyEpoch]string)
 	for i := range h.Events {
@@ -93,6 +100,7 @@ func knownOwners(h *history.History) map[keyEpoch]string {
 			owners[keyEpoch{e.Key, e.Epoch}] = e.Node
 		}
 	}
+	maps.Copy(owners, soleResponders(h))
 	for key, reigns := range check.ReignsOf(h) {
 		for _, r := range reigns {
 			id := keyEpoch{key, r.Epoch}
@@ -102,13 +110,33 @@ func knownOwners(h *history.History) map[keyEpoch]string {
 	return owners
 }
 
+// soleResponders returns the replica that responded under each epoch, or nil if any epoch had two.
+func soleResponders(h *history.History) map[keyEpoch]string {
+	responders := make(map[keyEpoch]string)
+	for _, op := range h.Ops {
+		if op.Outcome != history.OK || op.Complete.Epoch == 0 {
+			continue
+		}
+		id := keyEpoch{op.Invoke.Key, op.Complete.Epoch}
+		if other, ok := responders[id]; ok && other != op.Invoke.Node {
+			return nil
+		}
+		responders[id] = op.Invoke.Node
+	}
+	return responders
+}
+
 func (d *diagnoser) diagnose(v check.Violation) diagnosis {
 	out := diagnosis{what: v.Sentence, how: v.Amount, fault: d.faultBefore(v.To, "")}
 	var ops []*history.Op // the clients' operations in the proof
 	for _, line := range v.Lines {
-		if op := d.byLine[line]; op != nil && (op.Invoke.F == history.Put || op.Invoke.F == history.List) {
+		if op := d.byLine[line]; op != nil && !slices.Contains(ops, op) && (op.Invoke.F == history.Put || op.Invoke.F == history.List) {
 			ops = append(ops, op)
 		}
+	}
+	if len(ops) > 0 {
+		wrong := max(0, slices.IndexFunc(ops, func(op *history.Op) bool { return op.Return == v.To }))
+		out.requests = d.requests(ops[wrong], ops...)
 	}
 	switch {
 	case v.Rule == "L1" && d.Terms.Arena == plan.Fleet:
@@ -132,10 +160,7 @@ func (d *diagnoser) diagnose(v check.Violation) diagnosis {
 	case v.Rule == "R2" && len(ops) > 0:
 		out.suspect(true, earlyWork)
 	case v.Rule == "W2" && len(ops) == 2 && !d.isSet():
-		out = d.whyLost(ops[0], ops[1])
-		out.what = v.Key + " lost an update: no order of the writes explains a read"
-		out.how = fmt.Sprintf("%s responded at %s; a read from %s returned %s at %s",
-			d.who(ops[0]), seconds(ops[0].Return), d.who(ops[1]), cmp.Or(list(ops[1].Complete.Values.Without(nil, 9)), "0"), seconds(ops[1].Return))
+		return d.outdated(ops[0], ops[1])
 	case v.Rule == "W7" && !d.isSet():
 		out.suspect(true, repeated)
 		out.suspect(slices.ContainsFunc(d.byKey[v.Key], func(op *history.Op) bool { return op.Outcome == history.Fail }), phantom)
@@ -145,8 +170,9 @@ func (d *diagnoser) diagnose(v check.Violation) diagnosis {
 		slices.SortFunc(ops, func(a, b *history.Op) int { return cmp.Compare(a.Complete.Epoch, b.Complete.Epoch) })
 		out.what = fmt.Sprintf("%s was served by two owners: %s responded at %s", v.Key, d.who(ops[0]), seconds(ops[0].Return))
 		out.how = fmt.Sprintf("although %s had responded at %s", d.who(ops[1]), seconds(ops[1].Return))
+		out.requests = d.requests(ops[0], ops[1])
 		out.fault = d.faultBefore(ops[1].Return, d.owner(ops[0]))
-		out.suspectOldOwner()
+		out.suspectOldOwner(d.Faults)
 	case v.Rule == "S2" && len(ops) == 2:
 		out.suspect(true, sharedEpoch)
 	case v.Rule == "W7" && len(ops) == 1:
@@ -155,6 +181,7 @@ func (d *diagnoser) diagnose(v check.Violation) diagnosis {
 		out.how, out.mistakes = fmt.Sprintf("%s returned them at %s", d.who(ops[0]), seconds(ops[0].Return)), []string{repeated}
 		if w := d.write(v.Key, twice[0].First); w != nil {
 			out.how = fmt.Sprintf("write %d was sent once, through %s at %s; %s", twice[0].First, w.Invoke.Node, seconds(w.Call), out.how)
+			out.requests = d.requests(ops[0], w)
 			out.fault = d.faultBefore(min(w.Answered(), ops[0].Return), "")
 		}
 	case v.Rule == "W3" && len(ops) > 0:
@@ -184,10 +211,34 @@ func (d *diagnoser) lost(before, read *history.Op) diagnosis {
 	}
 	out := d.whyLost(before, read)
 	out.what = fmt.Sprintf("%s lost %s: %s", key, kind, list(missing))
-	out.how = fmt.Sprintf("%s %s %d at %s; a read from %s lacked it at %s", d.who(before), verb, value, seconds(before.Return), d.who(read), seconds(read.Return))
-	if isOlder(read, before) || d.isolated(read) != nil {
+	again := d.seenAgain(read, missing)
+	if again != nil {
+		out = d.whyStale(before, read)
+		out.what = fmt.Sprintf("%s had a stale read, which lacked %s", key, list(missing))
+	} else if isOlder(read, before) || d.isolated(read) != nil {
 		out.what = fmt.Sprintf("%s was served by two owners: a read lacks the writes %s", key, list(missing))
 	}
+	out.how = fmt.Sprintf("%s %s %d at %s; a read from %s lacked it at %s", d.who(before), verb, value, seconds(before.Return), d.who(read), seconds(read.Return))
+	if again != nil {
+		out.how += "; later reads have it"
+	} else if later := d.readsAfter(read); len(later) > 0 {
+		again = later[len(later)-1] // shows that the loss is permanent
+	}
+	out.requests = d.requests(read, d.write(key, value), before, again)
+	return out
+}
+
+// outdated is [diagnoser.lost] for a register or a counter.
+func (d *diagnoser) outdated(before, read *history.Op) diagnosis {
+	out := d.whyLost(before, read)
+	out.what = read.Invoke.Key + " lost an update or had a stale read: no order of the writes explains a read"
+	again := d.caughtUp(read)
+	if again != nil {
+		out = d.whyStale(before, read)
+		out.what = fmt.Sprintf("%s had a stale read: a later one returned %d", read.Invoke.Key, number(again))
+	}
+	out.how = fmt.Sprintf("%s responded at %s; a read from %s returned %d at %s", d.who(before), seconds(before.Return), d.who(read), number(read), seconds(read.Return))
+	out.requests = d.requests(read, before, again)
 	return out
 }
 
@@ -203,11 +254,11 @@ func isOlder(a, b *history.Op) bool {
 func (d *diagnoser) whyLost(before, read *history.Op) (out diagnosis) {
 	if isOlder(read, before) {
 		out.fault = d.faultBefore(before.Return, d.owner(read))
-		out.suspectOldOwner()
+		out.suspectOldOwner(d.Faults)
 		return out
 	}
 	if out.fault = d.isolated(read); out.fault != nil {
-		out.suspectOldOwner()
+		out.suspectOldOwner(d.Faults)
 		out.suspect(true, staleRead)
 		return out
 	}
@@ -219,6 +270,9 @@ func (d *diagnoser) whyLost(before, read *history.Op) (out diagnosis) {
 		during = nil // the write was not a successor's
 	}
 	stuck := d.stuckIn(before)
+	if gone := before.Complete.Values.Without(read.Complete.Values, 1); len(gone) > 0 && d.isSet() {
+		stuck = d.stuckIn(d.write(read.Invoke.Key, gone[0])) // a write that was read, but not acknowledged
+	}
 	late, proven := d.lateWrite(before, read)
 	if next != nil && (during != nil || next.From > read.Return) {
 		next = nil
@@ -238,6 +292,7 @@ func (d *diagnoser) whyLost(before, read *history.Op) (out diagnosis) {
 	survived := slices.ContainsFunc(d.Faults, func(s history.Span) bool { // an old owner outlived its lease
 		return s.Event.F != plan.KillHolder && d.long(&s) && s.From <= read.Return && s.To >= before.Call-d.Terms.TTL
 	})
+	out.suspect(!known && !d.isSet(), staleRead) // a later write can hide that the data was still there
 	out.suspect(moved && stuck == nil, staleState)
 	out.suspect(survived, lateOverwrite)
 	out.suspect(!known && survived, staleOwner)
@@ -262,14 +317,23 @@ func (d *diagnoser) isPage(read *history.Op) bool {
 
 // long reports whether a fault lasted long enough for a takeover.
 func (d *diagnoser) long(s *history.Span) bool {
-	return s.Event.F != history.Stall && s.To-s.From > d.Terms.TTL/2
+	return canCause(s) && s.To-s.From > d.Terms.TTL/2
+}
+
+// canCause excludes stalls of the host, and the delays with which a scenario times its real fault.
+func canCause(s *history.Span) bool {
+	timing := s.Event.F == plan.Slow && s.Event.Msg != "" && s.Event.Msg != plan.LateRenewal
+	return s.Event.F != history.Stall && !timing
 }
 
 // stuckIn returns the long fault throughout which an old owner's operation was in flight.
 func (d *diagnoser) stuckIn(op *history.Op) *history.Span {
+	if op == nil || op.Complete == nil {
+		return nil
+	}
 	for i := range slices.Backward(d.Faults) { // a pause follows the faults that prepare it
 		s := &d.Faults[i]
-		if d.long(s) && op.Call <= s.From+d.Terms.TTL/10 && op.Return >= s.To-d.Terms.TTL/10 && (op.Complete.Epoch == 0 || op.Complete.Epoch <= d.epochAt(op.Invoke.Key, s.From)) {
+		if d.long(s) && op.Call <= s.From+d.Terms.TTL/10 && op.Answered() >= s.To-d.Terms.TTL/10 && (op.Complete.Epoch == 0 || op.Complete.Epoch <= d.epochAt(op.Invoke.Key, s.From)) {
 			return s
 		}
 	}
@@ -351,7 +415,7 @@ func (d *diagnoser) epochAt(key string, t time.Duration) (epoch uint64) {
 // faultBefore returns the last fault that began by t. It prefers one that hit the replica.
 func (d *diagnoser) faultBefore(t time.Duration, replica string) (last *history.Span) {
 	for i := len(d.Faults) - 1; i >= 0; i-- {
-		if s := &d.Faults[i]; s.From <= t && s.Event.F != history.Stall {
+		if s := &d.Faults[i]; s.From <= t && canCause(s) {
 			if replica == "" || hits(s, replica) {
 				return s
 			}
@@ -394,10 +458,10 @@ func (d *diagnoser) owner(op *history.Op) string {
 
 // who names the owner that responded, or else the replica that the client asked.
 func (d *diagnoser) who(op *history.Op) string {
-	name := cmp.Or(d.owner(op), "the owner behind "+op.Invoke.Node)
 	if op.Complete.Epoch == 0 {
-		return name
+		return cmp.Or(d.owner(op), op.Invoke.Node) // the service may have no owners
 	}
+	name := cmp.Or(d.owner(op), "the owner behind "+op.Invoke.Node)
 	return fmt.Sprintf("%s (epoch %d)", name, op.Complete.Epoch)
 }
 

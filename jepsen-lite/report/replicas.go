@@ -20,10 +20,13 @@ const (
 )
 
 // replicaLanes draws a user's service with one row per replica. A row has a track for the
-// replica's faults and one for each key, so tenures that overlap are in different rows.
+// replica's faults, one for each key, and one for the requests that prove violations.
 // It returns the height of the rows.
-func (tl *timeline) replicaLanes(h *history.History, violations []check.Explanation) int {
+func (tl *timeline) replicaLanes(h *history.History, violations []check.Explanation, requests []request) int {
 	reigns, owners := check.ReignsOf(h), knownOwners(h)
+	if len(reigns) == 0 {
+		reigns = servingPeriods(h)
+	}
 	ownerOf := func(r *check.Reign) string { return cmp.Or(r.Owner, owners[keyEpoch{r.Key, r.Epoch}], unknownOwner) }
 	first := make(map[keyEpoch]time.Duration) // a request can wait long for its tenure to begin
 	for i := range h.Ops {
@@ -49,7 +52,7 @@ func (tl *timeline) replicaLanes(h *history.History, violations []check.Explanat
 		tl.Cut = append(tl.Cut, fmt.Sprintf("%d of %d replicas are not drawn", len(rows)-mostReplicas, len(rows)))
 		rows = rows[:mostReplicas]
 	}
-	height := (len(keys)+1)*trackHeight + 6
+	height := (len(keys)+1+min(1, len(requests)))*trackHeight + 6
 	for i, name := range rows {
 		l := lane{Y: tl.Top + i*height, Key: name}
 		for _, s := range h.Faults {
@@ -63,10 +66,15 @@ func (tl *timeline) replicaLanes(h *history.History, violations []check.Explanat
 			for _, r := range reigns[key] {
 				if ownerOf(r) == name && len(l.Bars) < mostBars/len(rows) {
 					from := max(r.From, first[keyEpoch{key, r.Epoch}])
+					label, served := key, key
+					if r.Epoch != 0 {
+						label += " @" + lastDigits(r.Epoch)
+						served += fmt.Sprint(" at epoch ", r.Epoch)
+					}
 					l.Bars = append(l.Bars, bar{
 						X: tl.x(from), W: tl.w(from, r.To), Y: float64(l.Y + 3 + (track+1)*trackHeight), Colour: keyColours[track],
-						Full:  fmt.Sprintf("%s @%s", key, lastDigits(r.Epoch)),
-						Title: fmt.Sprintf("%s served %s at epoch %d from %v to %v: %d responses", name, key, r.Epoch, from, r.To, r.Answers),
+						Full:  label,
+						Title: fmt.Sprintf("%s served %s from %v to %v: %d responses", name, served, from, r.To, r.Answers),
 					})
 				}
 			}
@@ -74,9 +82,39 @@ func (tl *timeline) replicaLanes(h *history.History, violations []check.Explanat
 		if len(l.Bars) >= mostBars/len(rows) {
 			tl.Cut = append(tl.Cut, "some tenures of "+name+" are not drawn")
 		}
+		for _, r := range requests {
+			if r.Invoke.Node == name {
+				l.Bars = append(l.Bars, bar{
+					X: tl.x(r.Call), W: tl.w(r.Call, r.Answered()), Y: float64(l.Y + 3 + (len(keys)+1)*trackHeight), Colour: r.colour(), Full: r.label, Title: r.String(),
+				})
+			}
+		}
 		tl.Lanes = append(tl.Lanes, l)
 	}
 	return len(rows) * height
+}
+
+// servingPeriods stands in for the tenures of a service without epochs. A period ends when its
+// replica has not served the key for half of the TTL.
+func servingPeriods(h *history.History) map[string][]*check.Reign {
+	periods := make(map[string][]*check.Reign)
+	for key, ops := range h.ByKey() {
+		slices.SortFunc(ops, func(a, b *history.Op) int { return cmp.Compare(a.Answered(), b.Answered()) })
+		current := make(map[string]*check.Reign) // by replica
+		for _, op := range ops {
+			if op.Outcome != history.OK {
+				continue
+			}
+			name := cmp.Or(op.Complete.Owner, op.Invoke.Node)
+			if current[name] == nil || op.Return-current[name].To > h.Terms.TTL/2 {
+				current[name] = &check.Reign{Key: key, Owner: name, From: op.Return}
+				periods[key] = append(periods[key], current[name])
+			}
+			current[name].To = op.Return
+			current[name].Answers++
+		}
+	}
+	return periods
 }
 
 var (

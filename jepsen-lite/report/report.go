@@ -9,6 +9,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"example.com/tenure/internal/input"
@@ -35,11 +36,25 @@ type Report struct {
 
 // New explains the violations of a judgement.
 func New(h *history.History, j check.Judgement) *Report {
+	h = withoutIdleFaults(h)
 	r := &Report{Judgement: j, history: h}
 	for _, v := range j.Violations() {
 		r.Explanations = append(r.Explanations, check.Explain(h, v))
 	}
 	return r
+}
+
+// withoutIdleFaults returns a copy of h without the network faults that affected no connection.
+func withoutIdleFaults(h *history.History) *history.History {
+	idle := make(map[uint64]bool)
+	for i := range h.Events {
+		if e := &h.Events[i]; e.Kind == history.Heal && e.Msg == history.NoConnection {
+			idle[e.ID] = true
+		}
+	}
+	out := *h
+	out.Faults = slices.DeleteFunc(slices.Clone(h.Faults), func(s history.Span) bool { return idle[s.Event.ID] })
+	return &out
 }
 
 // WriteFiles writes the report's files into a folder.
@@ -210,21 +225,33 @@ var page = template.Must(template.New("page").Funcs(template.FuncMap{
 
 // HTML writes the report for people: one page that needs nothing else.
 func (r *Report) HTML(w io.Writer) error {
-	tl := r.timeline()
+	var main, all []*diagram
+	var requests []request
+	for _, found := range r.mainDiagnoses() {
+		main = append(main, found.diagram())
+	}
+	d := newDiagnoser(r.history)
+	for _, x := range r.Explanations {
+		found := d.diagnose(x.Violation)
+		all = append(all, found.diagram())
+		requests = append(requests, found.requests...)
+	}
+	tl := r.timeline(requests)
 	return page.Execute(w, struct {
 		*Report
-		Terms      *history.Terms
-		Timeline   *timeline
-		Operations int
-		Faults     int
-		Seconds    float64
-		Coverage   []check.Covered
-		Injected   string
-		Checkers   map[string]check.Checker
-		Findings   []check.Finding
-		Summary    []string
-		Fleet      bool
-	}{r, r.history.Terms, tl, len(r.history.Ops), len(r.history.Faults), tl.end.Seconds(), r.coverage(), r.injected(), byName(), r.findings(), r.summary(), r.isFleet()})
+		Terms          *history.Terms
+		Timeline       *timeline
+		Operations     int
+		Faults         int
+		Seconds        float64
+		Coverage       []check.Covered
+		Injected       string
+		Checkers       map[string]check.Checker
+		Findings       []check.Finding
+		Summary        []string
+		Fleet          bool
+		Main, Diagrams []*diagram // of the summary's violations, and of all
+	}{r, r.history.Terms, tl, len(r.history.Ops), len(r.history.Faults), tl.end.Seconds(), r.coverage(), r.injected(), byName(), r.findings(), r.summary(), r.isFleet(), main, all})
 }
 
 func byName() map[string]check.Checker {

@@ -133,15 +133,34 @@ func lastErrors(h *history.History, key string, until time.Duration) (lines []st
 	return lines
 }
 
-// violationSummary describes the earliest violation of each likely mistake.
+// mainDiagnoses explains the earliest violation of each likely mistake.
+func (r *Report) mainDiagnoses() (main []diagnosis) {
+	violations := r.Judgement.Violations()
+	slices.SortStableFunc(violations, func(a, b check.Violation) int {
+		return cmp.Or(cmp.Compare(a.To, b.To), cmp.Compare(rank(a.Rule == "W2"), rank(b.Rule == "W2"))) // a missing write is the clearest proof
+	})
+	var keys []string
+	d := newDiagnoser(r.history)
+	for _, v := range violations {
+		if slices.Contains(keys, v.Key) || len(main) == summaryItems { // probably a consequence of the key's first violation
+			continue
+		}
+		keys = append(keys, v.Key)
+		found := d.diagnose(v)
+		if !slices.ContainsFunc(main, func(other diagnosis) bool { return other.mistakes[0] == found.mistakes[0] }) {
+			main = append(main, found)
+		}
+	}
+	return main
+}
+
 func (r *Report) violationSummary() []string {
 	violations := r.Judgement.Violations()
-	slices.SortStableFunc(violations, func(a, b check.Violation) int { return cmp.Compare(a.To, b.To) })
 	total := len(violations)
 	for _, f := range r.Judgement.Findings {
 		total += f.More
 	}
-	first := violations[0]
+	first := slices.MinFunc(violations, func(a, b check.Violation) int { return cmp.Compare(a.To, b.To) })
 	header := fmt.Sprintf("VIOLATION %s/%s in seed %d", first.Checker, first.Rule, r.history.Terms.Seed)
 	if r.history.Terms.Arena == plan.Fleet {
 		header = fmt.Sprintf("VIOLATION in seed %d", r.history.Terms.Seed)
@@ -150,19 +169,8 @@ func (r *Report) violationSummary() []string {
 		header += fmt.Sprintf(", and %d more in this run", total-1)
 	}
 	lines := []string{header}
-	var seen, keys []string
-	d := newDiagnoser(r.history)
-	for _, v := range violations {
-		if slices.Contains(keys, v.Key) { // probably a consequence of the key's first violation
-			continue
-		}
-		keys = append(keys, v.Key)
-		found := d.diagnose(v)
-		if slices.Contains(seen, found.mistakes[0]) || len(seen) == summaryItems {
-			continue
-		}
-		seen = append(seen, found.mistakes[0])
-		lines = append(lines, fmt.Sprintf("%d. %s", len(seen), found.what))
+	for i, found := range r.mainDiagnoses() {
+		lines = append(lines, fmt.Sprintf("%d. %s", i+1, found.what))
 		if found.how != "" {
 			lines = append(lines, "   "+found.how)
 		}

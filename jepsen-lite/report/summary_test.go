@@ -256,3 +256,69 @@ func TestValidListsWhatWasNotTested(t *testing.T) {
 		t.Errorf("%s", junit)
 	}
 }
+
+func TestStaleReadIsNoLostWrite(t *testing.T) {
+	for name, c := range map[string]struct {
+		model string
+		later [][]uint64 // the results of the reads after the wrong one
+		want  string
+	}{
+		"a set that catches up":      {"", [][]uint64{{1}, {1, 2}}, "1. k had a stale read"},
+		"a loss":                     {"", [][]uint64{{1}}, "1. k lost acknowledged writes: 2"},
+		"a loss that a cache hides":  {"", [][]uint64{{1, 2}, {1}}, "1. k lost acknowledged writes: 2"},
+		"a register that catches up": {history.ModelRegister, [][]uint64{{2}}, "1. k had a stale read"},
+		"a counter that catches up":  {history.ModelCounter, [][]uint64{{2}}, "1. k had a stale read"},
+		"a counter that stays":       {history.ModelCounter, [][]uint64{{1}}, "1. k lost an update"},
+	} {
+		s := paused()
+		s.model = c.model
+		s.write(10, 20, "r1", 0, 1)
+		s.write(2100, 2110, "r2", 0, 2)
+		s.read(3010, "r1", 0, 1)
+		for i, values := range c.later {
+			s.read(time.Duration(4000+10*i), "r2", 0, values...)
+		}
+		summary, _ := summaryOf(t, s.report(t, nil))
+		if !strings.Contains(summary, c.want) || strings.Contains(c.want, "stale") && strings.Contains(summary, "fencing token") {
+			t.Errorf("%s: want %q:\n%s", name, c.want, summary)
+		}
+	}
+}
+
+func TestPageDrawsTheRequestsAndOwnersWithoutEpochs(t *testing.T) {
+	s := paused()
+	s.write(2100, 2110, "r2", 0, 2)
+	s.read(3010, "r1", 0)
+	s.read(4000, "r2", 0, 2)
+	var page strings.Builder
+	if err := s.report(t, nil).HTML(&page); err != nil {
+		t.Fatal(err)
+	}
+	for _, want := range []string{">write 2: ok</text>", ">read: lacks 2</text>", ">read: has 2</text>", ">pause-holder r1</text>", "r2 served k from 2.11s"} {
+		if !strings.Contains(page.String(), want) {
+			t.Errorf("the page lacks %q", want)
+		}
+	}
+}
+
+func TestFaultWithoutConnectionIsNotCounted(t *testing.T) {
+	s := paused()
+	s.write(10, 20, "r1", 1, 1)
+	for _, msg := range []string{"", history.NoConnection} {
+		s.span(100, 200, history.Event{Kind: history.Fault, F: "partition", Targets: []string{"r1>r2"}}, history.Event{Kind: history.Heal, Msg: msg})
+	}
+	if _, rest := summaryOf(t, s.report(t, nil)); !strings.Contains(rest, "faults injected: 1 partition, 1 pause-holder\n") {
+		t.Error(rest)
+	}
+}
+
+func TestUnknownNamesOverdueWork(t *testing.T) {
+	s := &script{key: "k", model: history.ModelLater}
+	s.write(10, 20, "r1", 1, 7)
+	s.span(1000, 50000, history.Event{Kind: history.Fault, F: "partition"}, history.Event{Kind: history.Heal})
+	s.read(40020, "r1", 1)
+	summary, _ := summaryOf(t, s.report(t, nil))
+	if !strings.HasPrefix(summary, "UNKNOWN") || !strings.Contains(summary, "work 7 of k was still missing 40s after it was due, and in the last read") {
+		t.Error(summary)
+	}
+}

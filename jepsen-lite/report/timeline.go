@@ -70,7 +70,7 @@ type mark struct {
 	Title string
 }
 
-func (r *Report) timeline() *timeline {
+func (r *Report) timeline(requests []request) *timeline {
 	h := r.history
 	tl := &timeline{end: lastOfRun(h)}
 	tl.Width = min(mostWidth, max(leastWidth, int(tl.end.Seconds()*perSecond)))
@@ -83,10 +83,10 @@ func (r *Report) timeline() *timeline {
 	tl.Top, tl.BarHeight = 34+rows*faultHeight+22, 18
 	if r.isFleet() {
 		tl.Top, tl.BarHeight = tl.Top-18, trackHeight-2
-		height := tl.replicaLanes(h, r.Explanations)
-		tl.Height = tl.Top + height + 4
+		height := tl.replicaLanes(h, r.Explanations, requests)
+		tl.Height = tl.Top + height + 12
 		for i, v := range r.Explanations {
-			tl.Marks = append(tl.Marks, mark{X: tl.x(v.To), W: 1.5, Y: tl.Top, H: height, ID: fmt.Sprintf("v%d", i+1), Title: v.Sentence})
+			tl.Marks = append(tl.Marks, mark{X: tl.x(v.To), W: 1.5, Y: tl.Top + height, H: 8, ID: fmt.Sprintf("v%d", i+1), Title: v.Sentence})
 		}
 		return tl
 	}
