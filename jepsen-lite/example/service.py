@@ -4,6 +4,8 @@ POST /KEY adds the number in the body, and GET /KEY returns all numbers.
 A replica that does not own the key responds with 503.
 """
 
+from __future__ import annotations
+
 import argparse
 import json
 import sqlite3
@@ -15,7 +17,10 @@ import uuid
 from dataclasses import dataclass, field
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
-from typing import NotRequired, TypedDict, cast
+from typing import TYPE_CHECKING, TypedDict, cast
+
+if TYPE_CHECKING:
+    from typing import NotRequired  # Python 3.11
 
 MARGIN = 0.1  # of the TTL, for clock drift
 
