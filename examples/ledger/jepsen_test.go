@@ -43,23 +43,18 @@ func newLedgerFleet(t *testing.T, tenants int, ttl time.Duration) *ledgerFleet {
 		t.Fatal(err)
 	}
 	return &ledgerFleet{jepsenlite.Processes{Command: func(r jepsenlite.Replica) *exec.Cmd {
-		cmd := exec.Command(exe, "--id", r.Name, "--peers", peerList(r, false), "--dial", peerList(r, true),
+		cmd := exec.Command(exe, "--id", r.Name, "--peers", peerList(r), "--listen", r.Listen[0], "--http", r.Listen[1],
 			"--data", r.Dir, "--ledgers", r.Shared, "--tenants", strconv.Itoa(tenants), "--ttl", ttl.String())
 		cmd.Env = append(os.Environ(), asReplica+"=1")
 		return cmd
 	}}}
 }
 
-// peerList lists the replicas at their public addresses, or where r has to dial
-// them.
-func peerList(r jepsenlite.Replica, dial bool) string {
+// peerList lists the replicas at their advertised addresses.
+func peerList(r jepsenlite.Replica) string {
 	var peers []replica.Peer
 	for _, p := range r.Peers {
-		at := p.Listen
-		if dial {
-			at = p.Dial
-		}
-		peers = append(peers, replica.Peer{ID: p.Name, Node: at[0], HTTP: at[1]})
+		peers = append(peers, replica.Peer{ID: p.Name, Node: p.Advertise[0], HTTP: p.Advertise[1]})
 	}
 	return replica.FormatPeers(peers)
 }

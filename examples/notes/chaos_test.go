@@ -6,49 +6,27 @@ import (
 	"encoding/json"
 	"flag"
 	"fmt"
-	"log"
 	"maps"
-	"net"
 	"os"
 	"os/exec"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
 	jepsenlite "example.com/tenure/jepsen-lite"
-	"example.com/tenure/node"
-	"example.com/tenure/service"
 )
 
 const (
-	envRoutes = "NOTES_TEST_ROUTES"  // makes the test binary a replica; PUBLIC=RELAY ...
-	envStore  = "DURABLE_TEST_STORE" // an empty --store for another backend
+	envReplica = "NOTES_TEST_REPLICA" // makes the test binary a replica
+	envStore   = "DURABLE_TEST_STORE" // an empty --store for another backend
 )
 
 func TestMain(m *testing.M) {
-	if routes := os.Getenv(envRoutes); routes != "" {
-		if err := run(service.SignalContext(), os.Args[1:], relayed{node.TCP(), strings.Fields(routes)}); err != nil {
-			log.Fatal(err)
-		}
+	if os.Getenv(envReplica) != "" {
+		main()
 		return
 	}
 	os.Exit(m.Run())
-}
-
-// relayed dials other replicas through the relays where jepsen-lite injects faults.
-type relayed struct {
-	node.Network
-	routes []string
-}
-
-func (r relayed) Dial(ctx context.Context, addr string) (net.Conn, error) {
-	for _, route := range r.routes {
-		if relay, ok := strings.CutPrefix(route, addr+"="); ok {
-			return r.Network.Dial(ctx, relay)
-		}
-	}
-	return r.Network.Dial(ctx, addr)
 }
 
 // No acknowledged note is lost under kills, pauses and partitions. The short idle time
@@ -66,14 +44,12 @@ func TestChaos(t *testing.T) {
 }
 
 func command(r jepsenlite.Replica) *exec.Cmd {
-	cmd := exec.Command(os.Args[0], "--id", r.Name, "--http", r.Listen[1], "--data", r.Dir,
+	cmd := exec.Command(os.Args[0], "--id", r.Name, "--http", r.Listen[1], "--advertise", r.Advertise[1], "--node-listen", r.Listen[0], "--data", r.Dir,
 		"--store", cmp.Or(os.Getenv(envStore), r.Shared), "--ttl", "2s", "--idle", "250ms")
-	var routes []string
 	for _, p := range r.Peers {
-		cmd.Args = append(cmd.Args, "--peers", p.Name+"="+p.Listen[0])
-		routes = append(routes, p.Listen[0]+"="+p.Dial[0], p.Listen[1]+"="+p.Dial[1])
+		cmd.Args = append(cmd.Args, "--peers", p.Name+"="+p.Advertise[0])
 	}
-	cmd.Env = append(os.Environ(), envRoutes+"="+strings.Join(routes, " "))
+	cmd.Env = append(os.Environ(), envReplica+"=1")
 	return cmd
 }
 

@@ -12,20 +12,18 @@ import (
 	"strings"
 	"time"
 
-	"example.com/tenure/node"
 	"example.com/tenure/service"
 )
 
 func main() {
-	if err := run(service.SignalContext(), os.Args[1:], node.TCP()); err != nil {
+	if err := run(service.SignalContext(), os.Args[1:]); err != nil {
 		log.Fatal(err)
 	}
 }
 
-// run takes the network, so that the chaos test can intercept connections.
-func run(ctx context.Context, args []string, network node.Network) error {
+func run(ctx context.Context, args []string) error {
 	// In your own service, omit Bootstrap: it is then manual beyond loopback.
-	options := &service.Options{TTL: 3 * time.Second, Bootstrap: "auto", Data: "notes-data", Schemes: schemes, Network: network}
+	options := &service.Options{TTL: 3 * time.Second, Bootstrap: "auto", Data: "notes-data", Schemes: schemes}
 	flags := flag.NewFlagSet("notes", flag.ExitOnError)
 	options.AddFlags(flags)
 	// Ignore TENURE_TLS_*, which an operator's shell may set to the CLI's certificate.

@@ -15,7 +15,6 @@ import (
 
 	"example.com/tenure/auth"
 	"example.com/tenure/examples/ledger/demo"
-	"example.com/tenure/node"
 )
 
 func must(t *testing.T, err error) {
@@ -82,7 +81,7 @@ func start(t *testing.T, args ...string) (stop func() error) {
 	}
 	done := make(chan error, 1)
 	ctx, cancel := context.WithCancel(t.Context())
-	go func() { done <- run(ctx, args, node.TCP()) }()
+	go func() { done <- run(ctx, args) }()
 	stop = sync.OnceValue(func() error { cancel(); return <-done })
 	t.Cleanup(func() {
 		if err := stop(); err != nil {
@@ -108,7 +107,7 @@ func TestRestartAndDelete(t *testing.T) {
 			t.Errorf("an invalid note of %d bytes: %v", len(bad), err)
 		}
 	}
-	if err := run(t.Context(), args, node.TCP()); err == nil || !strings.Contains(err.Error(), "--http") {
+	if err := run(t.Context(), args); err == nil || !strings.Contains(err.Error(), "--http") {
 		t.Errorf("with the port in use: %v", err)
 	}
 	must(t, stop())
@@ -175,7 +174,7 @@ func TestInvalidFlags(t *testing.T) {
 		"--http :8001":                           "loopback",
 		"serve":                                  "unexpected argument",
 	} {
-		if err := run(t.Context(), strings.Fields(args), node.TCP()); err == nil || !strings.Contains(err.Error(), want) {
+		if err := run(t.Context(), strings.Fields(args)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %q", args, err, want)
 		}
 	}

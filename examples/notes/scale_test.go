@@ -74,7 +74,7 @@ func (d *deployment) launch(program string, i int) {
 	for n, addr := range d.nodes {
 		cmd.Args = append(cmd.Args, "--peers", fmt.Sprintf("r%d=%s", n, addr))
 	}
-	cmd.Env = append(os.Environ(), envRoutes+"= ", "TENURE_ADMIN="+d.admin[i], "TENURE_SHUTDOWN_DELAY="+d.delay)
+	cmd.Env = append(os.Environ(), envReplica+"=1", "TENURE_ADMIN="+d.admin[i], "TENURE_SHUTDOWN_DELAY="+d.delay)
 	log, err := os.OpenFile(filepath.Join(d.dir, "log"), os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600)
 	must(d.T, err)
 	defer log.Close()
