@@ -18,22 +18,19 @@ import (
 )
 
 const (
-	// silence is how long nothing must arrive for a probe to believe in a
-	// cut.
+	// silence is how long a probe must receive nothing to confirm a partition.
 	silence = 50 * time.Millisecond
-	// longDelay is a delay that a probe does not wait out: that nothing
-	// arrives for so long is enough.
+	// longDelay is how long a probe must receive nothing to confirm any longer delay.
 	longDelay = 200 * time.Millisecond
-	// patience is how long a probe waits for what has to arrive, on top of
-	// what the faults that stand make of it: on a busy machine everything
-	// takes its time.
+	// patience is how long a probe waits for its data, in addition to the link's delay. It allows
+	// for a busy machine.
 	patience = 10 * time.Second
 	// probeBytes is the most that a probe of a throttled link sends.
 	probeBytes = 64 << 10
 )
 
-// Vanished is how long bytes are held back by a cut before their connection
-// breaks, as it does where the other end has vanished.
+// Vanished is how long a partition holds data before the relay resets its connection, as a TCP
+// timeout would.
 const Vanished = 10 * time.Second
 
 var (
@@ -41,17 +38,17 @@ var (
 	errVanished = errors.New("nothing passed for too long")
 )
 
-// A state is which faults strike a link. The zero value is none.
+// A state has a link's active faults. The zero value has none.
 type state struct {
 	version  uint64 // rises with each change
 	cuts     int
 	halfOpen int
-	delay    time.Duration // the sum of all
+	delay    time.Duration // the sum of all delays
 	jitter   time.Duration
 	rates    []int64 // bytes per second, the smallest counts
 }
 
-// rate returns the bytes per second that may pass, 0 for any number.
+// rate returns the limit in bytes per second, or 0 if there is none.
 func (s *state) rate() int64 {
 	if len(s.rates) == 0 {
 		return 0
@@ -59,11 +56,11 @@ func (s *state) rate() int64 {
 	return slices.Min(s.rates)
 }
 
-// A link is everything that goes from one host to another.
+// A link carries all data from one host to another.
 type link struct {
 	mu      sync.Mutex
 	state   state
-	changed chan struct{} // closed and made anew at each change
+	changed chan struct{} // closed and replaced at each change
 	free    time.Time     // when a throttled link takes the next bytes
 
 	interceptors []*interceptor // replaced at each change
@@ -80,7 +77,7 @@ func (l *link) now() state {
 	return s
 }
 
-// change changes the state and wakes whatever waits for that.
+// change applies f to the state, and wakes the waiting streams.
 func (l *link) change(f func(*state)) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -90,7 +87,7 @@ func (l *link) change(f func(*state)) {
 	l.changed = make(chan struct{})
 }
 
-// due returns when what is sent now arrives at the earliest.
+// due returns the earliest arrival time of data that is sent now.
 func (l *link) due() time.Time {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -101,8 +98,8 @@ func (l *link) due() time.Time {
 	return time.Now().Add(delay)
 }
 
-// slice returns how many of so many bytes go at once: on a throttled link what
-// passes in a twentieth of a second.
+// slice returns how many of the bytes to send in one write. A throttled link sends 50 ms of
+// data at a time.
 func (l *link) slice(bytes int) int {
 	s := l.now()
 	if rate := s.rate(); rate > 0 {
@@ -143,9 +140,8 @@ func (l *link) pass(done <-chan struct{}, due time.Time, bytes int, end bool) er
 	}
 }
 
-// admit returns 0 if the bytes may pass now, and else how long to wait unless
-// the state changes, and whether that is for a cut. On a throttled link it
-// takes their time.
+// admit returns 0 if the bytes may pass now, and charges them to a throttled link. Otherwise
+// it returns how long to wait unless the state changes, and whether the cause is a partition.
 func (l *link) admit(due time.Time, bytes int, end bool) (wait time.Duration, cut bool, changed <-chan struct{}) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -169,13 +165,13 @@ func (l *link) admit(due time.Time, bytes int, end bool) (wait time.Duration, cu
 	return 0, false, nil
 }
 
-// opens waits until a handshake can pass both ways. Its answer is no more to be
-// had over a half-open link than the end of a connection.
+// opens waits until a handshake can pass in both directions. A half-open link holds the
+// handshake's response, as it holds the end of a connection.
 func (r *route) opens(done <-chan struct{}) bool {
 	return r.there.pass(done, r.there.due(), 0, false) == nil && r.back.pass(done, r.back.due(), 0, true) == nil
 }
 
-// Strike implements nemesis.Links. A fault of several at once stands until the
+// Strike implements [nemesis.Links]. If faults of one kind overlap, the link recovers when the
 // last of them is healed.
 func (n *Net) Strike(ctx context.Context, f *plan.Fault, from, to string) (nemesis.Heal, error) {
 	if f.Kind == plan.Reset {
@@ -202,16 +198,16 @@ func (n *Net) impair(f *plan.Fault, from, to string) (undo func()) {
 	var take, back func(*state)
 	switch f.Kind {
 	case plan.Partition:
-		// Connections stay. What is sent meanwhile arrives after the heal, or
-		// its connection breaks after [Vanished].
+		// Connections stay open. Their data arrives after the heal, or they are reset after
+		// [Vanished].
 		take, back = func(s *state) { s.cuts++ }, func(s *state) { s.cuts-- }
 	case plan.Slow:
-		// The order within a connection stays.
+		// Data keeps its order within a connection.
 		delay, jitter := time.Duration(f.Delay), time.Duration(f.Jitter)
 		take = func(s *state) { s.delay, s.jitter = s.delay+delay, s.jitter+jitter }
 		back = func(s *state) { s.delay, s.jitter = s.delay-delay, s.jitter-jitter }
 	case plan.Throttle:
-		// The rate is that of all connections together.
+		// All connections share the rate.
 		rate := int64(f.Bytes)
 		take = func(s *state) { s.rates = append(slices.Clone(s.rates), rate) }
 		back = func(s *state) {
@@ -219,11 +215,9 @@ func (n *Net) impair(f *plan.Fault, from, to string) (undo func()) {
 			s.rates = slices.Delete(slices.Clone(s.rates), i, i+1)
 		}
 	case plan.HalfOpen:
-		// Connections break for the far host, and the near one is not told:
-		// there they stand as before, and nothing answers. Until the heal it is
-		// not told either of any other that the far one ends, and what it opens
-		// anew leads nowhere; then it learns of all. It is the word from the far
-		// end that is missing, and that is probed.
+		// The far host sees its connections reset, while the near host sees them open and silent.
+		// Until the heal, the near host does not learn of any closed connection, and its new
+		// connections hang. The fault therefore applies to the link from the far host to the near one.
 		l = n.link(to, from)
 		take = func(s *state) { s.halfOpen++ }
 		back = func(s *state) { s.halfOpen-- }
@@ -237,8 +231,8 @@ func (n *Net) impair(f *plan.Fault, from, to string) (undo func()) {
 	return sync.OnceFunc(func() { l.change(back) })
 }
 
-// reset breaks every connection between two hosts now, whoever opened it, and
-// tells both ends. One of its own that survives is an error.
+// reset resets both ends of every connection between two hosts. It returns an error if a
+// probe's connection survives.
 func (n *Net) reset(ctx context.Context, a, b string) error {
 	from, to := a, b
 	n.mu.Lock()
@@ -258,11 +252,9 @@ func (n *Net) reset(ctx context.Context, a, b string) error {
 	})
 }
 
-// Verify tries with real connections whether what passes from one host to
-// another is what the faults that stand let pass. It opens them as both hosts
-// do, as far as they have a place, and blocks for some tenths of a second, or
-// longer where a rate is below a kilobyte a second or faults come and go. Where
-// neither has a place nothing passes anyway.
+// Verify checks with real connections that a link behaves as its active faults require. It
+// opens one connection to each of the two hosts that is placed. It takes a few hundred
+// milliseconds, or longer if the rate is below 1 KB per second or the faults change meanwhile.
 func (n *Net) Verify(ctx context.Context, from, to string) error {
 	l := n.link(from, to)
 	for {
@@ -276,7 +268,7 @@ func (n *Net) Verify(ctx context.Context, from, to string) error {
 
 func (n *Net) verify(ctx context.Context, from, to string, s *state) error {
 	n.mu.Lock()
-	_, there := n.placed[to] // be it nowhere now
+	_, there := n.placed[to] // even without an address
 	_, back := n.placed[from]
 	n.mu.Unlock()
 	var probes sync.WaitGroup
@@ -294,8 +286,8 @@ func (n *Net) verify(ctx context.Context, from, to string, s *state) error {
 	return nil
 }
 
-// agrees sends something and the end of all, and reports what does not arrive
-// as the faults have it.
+// agrees sends data and closes the stream. It returns an error if their arrival contradicts
+// the state.
 func (s *state) agrees(sender, receiver *net.TCPConn) error {
 	size := int64(1)
 	if rate := s.rate(); rate > 0 {
@@ -312,7 +304,7 @@ func (s *state) agrees(sender, receiver *net.TCPConn) error {
 	case s.cuts > 0:
 		return isSilent(receiver, time.Now().Add(silence), "is cut")
 	case s.delay > longDelay:
-		// From the sending on: a probe that comes late must not see what was due.
+		// Count from the send, so that a delayed probe does not see data that was due.
 		return isSilent(receiver, begun.Add(longDelay), fmt.Sprintf("is slowed by %v", s.delay))
 	}
 	_ = receiver.SetReadDeadline(begun.Add(s.delay + s.jitter + patience))
@@ -331,8 +323,8 @@ func (s *state) agrees(sender, receiver *net.TCPConn) error {
 	return nil
 }
 
-// least returns what so many bytes have to take: of a throttled link half of the
-// time, since what goes at once needs none.
+// least returns the minimum transfer time of size bytes. It counts only half of a throttled
+// link's time, because the first slice passes immediately.
 func (s *state) least(size int64) time.Duration {
 	if rate := s.rate(); rate > 0 {
 		return s.delay + time.Duration(float64(size)/float64(rate)*float64(time.Second)/2)

@@ -11,14 +11,14 @@ import (
 	"time"
 )
 
-// A Net is the relays between hosts. Its methods can be called concurrently.
+// A Net is a set of relays between hosts. Its methods are safe for concurrent use.
 type Net struct {
-	ctx  context.Context // of all that it dials: cancelled by Close
+	ctx  context.Context // Close cancels it, and with it all dials
 	stop context.CancelFunc
 	host net.IP // where the relays listen
 
 	mu     sync.Mutex
-	placed map[string][]string // where hosts listen really
+	placed map[string][]string // the hosts' own addresses
 	links  map[pair]*link
 	routes map[pair][]*route // by port
 	over   bool
@@ -31,10 +31,10 @@ type Net struct {
 
 type pair struct{ from, to string }
 
-// ErrClosed is returned by what needs a Net that is open.
+// ErrClosed is returned after [Net.Close].
 var ErrClosed = errors.New("the relays are closed")
 
-// New returns relays for hosts that are still to be placed.
+// New returns a Net without hosts, whose relays listen on loopback.
 func New() *Net { return NewAt(net.IPv4(127, 0, 0, 1)) }
 
 // NewAt is like [New], but the relays listen on another address of this machine, such as
@@ -48,18 +48,17 @@ func NewAt(host net.IP) *Net {
 	return n
 }
 
-// Place says at which HOST:PORT a host listens from now on, for each of its
-// ports; none is nowhere, for the time being. A host that only dials needs no
-// place.
+// Place sets the HOST:PORT of each of a host's ports. Without addresses, the host is
+// unreachable until the next call. A host that only dials need not be placed.
 func (n *Net) Place(host string, addrs ...string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.placed[host] = addrs
 }
 
-// Address returns the HOST:PORT at which from reaches a port of to, counted
-// from 0. It is the same each time, and connections are accepted there from the
-// first call on; they break while nothing listens there.
+// Address returns the HOST:PORT at which the host from reaches a port of the host to. Ports
+// are counted from 0. The first call starts the relay, and later calls return the same
+// address. The relay resets new connections while its destination does not listen.
 func (n *Net) Address(from, to string, port int) (string, error) {
 	r, err := n.route(from, to, port)
 	if err != nil {
@@ -68,8 +67,7 @@ func (n *Net) Address(from, to string, port int) (string, error) {
 	return r.addr(), nil
 }
 
-// Made returns how many connections there were between all hosts, without those
-// of probes. Zero says that nobody dials the relays.
+// Made returns the number of connections that have reached their destination, without probes.
 func (n *Net) Made() int64 {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -122,8 +120,8 @@ func (n *Net) linkLocked(from, to string) *link {
 	return l
 }
 
-// target returns where a connection goes: to its host, "" if nothing listens
-// there, or to the probe that opened it.
+// target returns the destination of a connection: its host's address, or the listener of the
+// probe that opened it. It returns "" if the host has no such port.
 func (n *Net) target(ends, host string, port int) (addr string, p *probe) {
 	n.probing.Lock()
 	p = n.probes[ends]
@@ -139,8 +137,8 @@ func (n *Net) target(ends, host string, port int) (addr string, p *probe) {
 	return "", nil
 }
 
-// between calls f for every open connection between two hosts, whoever opened
-// it. Probes have no part in that, but for one.
+// between calls f for every open connection between two hosts, in either direction. It skips
+// the connections of all probes except own.
 func (n *Net) between(a, b string, own *probe, f func(*connection)) {
 	n.mu.Lock()
 	routes := slices.Concat(n.routes[pair{a, b}], n.routes[pair{b, a}])
@@ -154,8 +152,8 @@ func (n *Net) between(a, b string, own *probe, f func(*connection)) {
 	}
 }
 
-// Close breaks all connections and waits until nothing is left. It can be
-// called again.
+// Close resets all connections, and waits until the relays have stopped. It can be called more
+// than once.
 func (n *Net) Close() error {
 	n.stop()
 	n.mu.Lock()
@@ -172,8 +170,8 @@ func (n *Net) Close() error {
 	return err
 }
 
-// A route is where one host reaches a port of another: a listener, and the
-// connections that were opened through it.
+// A route is the listener through which one host reaches one port of another, with its
+// connections.
 type route struct {
 	net         *Net
 	from, to    string
@@ -188,7 +186,7 @@ type route struct {
 	open  sync.WaitGroup
 }
 
-// listen makes a route. n is locked.
+// listen creates a route. The caller holds n.mu.
 func (n *Net) listen(from, to string, port int) (*route, error) {
 	l, err := net.ListenTCP("tcp", &net.TCPAddr{IP: n.host})
 	if err != nil {
@@ -258,7 +256,7 @@ func (r *route) each(f func(*connection)) {
 	}
 }
 
-// close ends the route and waits until nothing of it is left.
+// close stops the listener, resets the connections and waits for them.
 func (r *route) close() error {
 	r.mu.Lock()
 	r.over = true
@@ -271,13 +269,13 @@ func (r *route) close() error {
 
 // A probe is both ends of a connection through a relay.
 type probe struct {
-	listener  *net.TCPListener // stands for the host that is dialled
-	relayed   chan net.Addr    // has where the relay's connection to it comes from
+	listener  *net.TCPListener // replaces the destination
+	relayed   chan net.Addr    // receives the local address of the relay's connection to listener
 	near, far *net.TCPConn
 }
 
-// probe opens a connection as from does to to, and calls f with it. No fault
-// keeps it from being opened: it is what passes then that is probed.
+// probe opens a test connection through the relay between two hosts, and calls f with it.
+// Faults affect its data, but do not keep it from opening.
 func (n *Net) probe(ctx context.Context, from, to string, f func(*probe) error) error {
 	r, err := n.route(from, to, 0)
 	if err != nil {
@@ -294,7 +292,7 @@ func (n *Net) probe(ctx context.Context, from, to string, f func(*probe) error) 
 	defer reset(p.near)
 	_ = p.listener.SetDeadline(time.Now().Add(patience))
 	p.far, err = p.accept()
-	n.forget(p) // before its address can be that of another connection
+	n.forget(p) // before another connection can reuse its address
 	if err != nil {
 		return fmt.Errorf("probe: %w", err)
 	}
@@ -302,8 +300,8 @@ func (n *Net) probe(ctx context.Context, from, to string, f func(*probe) error) 
 	return f(p)
 }
 
-// accept returns the relay's connection. Others may come: the system gives a port anew at which
-// somebody still looks for whoever had it.
+// accept returns the relay's connection. It resets any others, which come from processes that
+// still dial the port's previous user.
 func (p *probe) accept() (*net.TCPConn, error) {
 	var relayed net.Addr
 	for {
@@ -335,8 +333,8 @@ func (n *Net) dial(ctx context.Context, p *probe, addr string) (err error) {
 	return err
 }
 
-// ends names a connection. The opener's address alone does not: the system gives
-// one port to connections that lead to different places.
+// ends identifies a connection by both of its addresses, because connections to different
+// destinations can share a local port.
 func ends(opener, listener net.Addr) string { return opener.String() + ">" + listener.String() }
 
 func (n *Net) forget(p *probe) {

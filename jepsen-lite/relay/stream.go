@@ -10,17 +10,18 @@ import (
 	"time"
 )
 
-// A connection is one that host near opened to host far, in two halves.
+// A connection has two halves: near leads to the host that opened it, and far to its
+// destination.
 type connection struct {
 	route  *route
-	target string        // where it goes, "" if nothing listens there
-	probe  *probe        // that opened it; nil for a host's own
+	target string        // the destination, or "" if there is none
+	probe  *probe        // nil unless a probe opened it
 	done   chan struct{} // closed when it is over
 
 	mu   sync.Mutex
 	near *net.TCPConn
-	far  *net.TCPConn // nil until it is made
-	lost bool         // far has lost it before it was made
+	far  *net.TCPConn // nil until it is connected
+	lost bool         // far must be reset as soon as it is connected
 	over bool
 }
 
@@ -30,9 +31,9 @@ func (c *connection) serve(ctx context.Context) {
 	if c.probe == nil && !c.route.opens(c.done) {
 		return
 	}
-	far, err := dial(ctx, c.target) // an empty one is refused, as by a host on which nothing listens
+	far, err := dial(ctx, c.target) // an empty target fails, like a closed port
 	if err != nil {
-		_ = c.route.back.pass(c.done, c.route.back.due(), 0, false) // the refusal travels, too
+		_ = c.route.back.pass(c.done, c.route.back.due(), 0, false) // faults also delay the refusal
 		return
 	}
 	if !c.reach(far) {
@@ -57,7 +58,7 @@ func (c *connection) serve(ctx context.Context) {
 		})
 	}
 	writing.Wait()
-	c.end(func(c *net.TCPConn) { _ = c.Close() }) // both said that all was sent
+	c.end(func(c *net.TCPConn) { _ = c.Close() }) // both directions have ended normally
 	reading.Wait()
 }
 
@@ -72,7 +73,7 @@ func dial(ctx context.Context, target string) (*net.TCPConn, error) {
 	return c.(*net.TCPConn), nil
 }
 
-// reach takes the far half, unless the connection is over.
+// reach stores the far half. It reports false if the connection has already ended.
 func (c *connection) reach(far *net.TCPConn) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -104,7 +105,7 @@ func (c *connection) end(how func(*net.TCPConn)) {
 	}
 }
 
-// lose breaks the half of a host. The other half is told only when the link
+// lose resets the half that leads to a host. The other half sees the reset only when the link
 // lets it pass.
 func (c *connection) lose(host string) {
 	c.mu.Lock()
@@ -120,8 +121,8 @@ func (c *connection) lose(host string) {
 	}
 }
 
-// How much of one stream the relay holds before it stops reading: a sender
-// then blocks, as it does when a real link is full.
+// These limit the data that the relay buffers for one stream. The sender then blocks, as it
+// does on a congested link.
 const (
 	pieceBytes  = 32 << 10
 	queuePieces = 16
@@ -132,7 +133,7 @@ type end int
 
 const (
 	goesOn end = iota
-	closed     // all was sent
+	closed     // the sender closed it normally
 	broken     // the connection was reset
 )
 
@@ -156,7 +157,7 @@ func newStream(l *link, src, dst *net.TCPConn, done <-chan struct{}) *stream {
 	return &stream{link: l, src: src, dst: dst, queue: make(chan piece, queuePieces), done: done}
 }
 
-// read queues what comes from the source until that has ended.
+// read queues the source's data and its end.
 func (s *stream) read() {
 	buf := make([]byte, pieceBytes)
 	for {
@@ -189,10 +190,10 @@ func (s *stream) put(p piece) bool {
 	}
 }
 
-// write passes on what was queued, in its order, as the link lets it, until the
-// end has passed. An error says that the connection has to be reset.
+// write delivers the queued pieces in order, subject to the link's faults, until the stream
+// ends. After an error, the caller must reset the connection.
 func (s *stream) write() error {
-	deaf := false // the destination takes nothing more: its own stream tells that
+	deaf := false // a write has failed, which the opposite stream reports
 	for {
 		var p piece
 		select {
@@ -225,12 +226,12 @@ func (s *stream) finish(p piece) error {
 		reset(s.dst)
 		return nil
 	}
-	_ = s.dst.CloseWrite() // it may have ended itself
+	_ = s.dst.CloseWrite() // it may already be closed
 	return nil
 }
 
-// reset ends one side of a connection by a reset.
+// reset closes a socket with a TCP reset.
 func reset(c *net.TCPConn) {
-	_ = c.SetLinger(0) // a connection that has ended needs none of it
+	_ = c.SetLinger(0) // it may already be closed
 	_ = c.Close()
 }

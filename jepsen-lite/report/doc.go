@@ -1,5 +1,5 @@
-// Package report writes down what a run showed: a JSON summary for programs,
-// JUnit XML for CI, and one self-contained HTML page for people.
+// Package report presents the result of a run as text, JSON, JUnit XML, Markdown and a
+// self-contained HTML page.
 //
 //	r := report.New(h, check.Judge(h))
 //	err := r.WriteFiles("out")

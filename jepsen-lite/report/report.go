@@ -18,7 +18,7 @@ import (
 	"example.com/tenure/jepsen-lite/plan"
 )
 
-// The names of the files in a run's folder.
+// The names of the report's files in a run's directory.
 const (
 	JSONFile  = "results.json"
 	JUnitFile = "junit.xml"
@@ -27,14 +27,14 @@ const (
 	MarkdownFile = "summary.md"
 )
 
-// A Report is what is told of a run.
+// A Report has a run's verdict, and an explanation of each violation.
 type Report struct {
 	Judgement    check.Judgement
 	Explanations []check.Explanation
 	history      *history.History
 }
 
-// New explains the violations of a judgement.
+// New returns the report of a history that the checkers have evaluated.
 func New(h *history.History, j check.Judgement) *Report {
 	h = withoutIdleFaults(h)
 	r := &Report{Judgement: j, history: h}
@@ -57,7 +57,7 @@ func withoutIdleFaults(h *history.History) *history.History {
 	return &out
 }
 
-// WriteFiles writes the report's files into a folder.
+// WriteFiles writes the report's files into an existing directory.
 func (r *Report) WriteFiles(dir string) error {
 	for _, f := range []struct {
 		name  string
@@ -82,12 +82,12 @@ func writeFile(path string, write func(io.Writer) error) error {
 	return f.Close()
 }
 
-// A Summary is the JSON of a report.
+// A Summary is the content of [JSONFile].
 type Summary struct {
 	Verdict    check.Verdict       `json:"verdict"`
 	Reasons    []string            `json:"reasons,omitempty"`
 	Terms      *history.Terms      `json:"terms"`
-	Seconds    float64             `json:"seconds"` // of the run's time
+	Seconds    float64             `json:"seconds"` // the run's duration, on its own clock
 	Operations int                 `json:"operations"`
 	Faults     int                 `json:"faults"`
 	Findings   []check.Finding     `json:"findings"`
@@ -95,7 +95,7 @@ type Summary struct {
 	Violations []check.Explanation `json:"violations,omitempty"`
 }
 
-// JSON writes the report for programs.
+// JSON writes the report as a [Summary].
 func (r *Report) JSON(w io.Writer) error {
 	e := json.NewEncoder(w)
 	e.SetIndent("", "  ")
@@ -106,8 +106,8 @@ func (r *Report) JSON(w io.Writer) error {
 	})
 }
 
-// ReadSummary reads the JSON of the report in a run's folder. Without one, which
-// a run that was cut off has not, the error matches [os.ErrNotExist].
+// ReadSummary reads [JSONFile] in a run's directory. An interrupted run may lack that file,
+// and the error then matches [os.ErrNotExist].
 func ReadSummary(dir string) (*Summary, error) {
 	text, err := input.ReadFile(filepath.Join(dir, JSONFile))
 	if err != nil {
@@ -223,7 +223,7 @@ var page = template.Must(template.New("page").Funcs(template.FuncMap{
 	"join": func(lines []string) string { return strings.Join(lines, "\n") },
 }).Parse(pageText))
 
-// HTML writes the report for people: one page that needs nothing else.
+// HTML writes the report as one page, which loads no other resources.
 func (r *Report) HTML(w io.Writer) error {
 	var main, all []*diagram
 	var requests []request

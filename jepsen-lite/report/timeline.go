@@ -13,12 +13,12 @@ import (
 	"example.com/tenure/jepsen-lite/plan"
 )
 
-// What one page bears. What is cut is said on it.
+// The limits of one page. The page says what they have truncated.
 const (
 	mostKeys    = 64
-	mostBars    = 12000 // in all, shared out evenly among the keys
+	mostBars    = 12000 // in total, divided evenly among the keys
 	mostFaults  = 600
-	mostRows    = 8 // of faults that stand at the same time
+	mostRows    = 8 // of concurrent faults
 	leastWidth  = 1100
 	mostWidth   = 24000
 	perSecond   = 28 // pixels
@@ -33,12 +33,12 @@ type timeline struct {
 	BarHeight          int
 	Ticks              []tick
 	Bands              []band // faults, behind the lanes
-	Faults             []bar  // the same, by name, in rows above the lanes
+	Faults             []bar  // the faults' labels, in rows above the lanes
 	Lanes              []lane
 	Leaders            []bar
 	Marks              []mark // violations
 	Cut                []string
-	scale              float64 // pixels a nanosecond
+	scale              float64 // pixels per nanosecond
 	end                time.Duration
 }
 
@@ -53,7 +53,7 @@ type bar struct {
 	X, W, Y float64
 	Colour  string
 	Text    string
-	Full    string // what Text is if there is room for it
+	Full    string // the label that replaces Text if the bar is wide enough
 	Title   string
 }
 
@@ -97,8 +97,8 @@ func (r *Report) timeline(requests []request) *timeline {
 	return tl
 }
 
-// lastOfRun is the last instant of which there is something to draw. What is
-// written down when all is over has an instant, too, which tells nothing.
+// lastOfRun returns the end of the timeline. It ignores the events that are recorded after the
+// run.
 func lastOfRun(h *history.History) time.Duration {
 	var last time.Duration
 	for i := range h.Events {
@@ -161,8 +161,8 @@ func (tl *timeline) faults(h *history.History) int {
 	return max(1, len(rows))
 }
 
-// band shades the time of a fault. Faults come by their beginning, so that
-// those which overlap make one band.
+// band shades the period of a fault, and merges overlapping periods. The faults must be sorted
+// by their start.
 func (tl *timeline) band(x, w float64) {
 	if n := len(tl.Bands); n > 0 && x <= tl.Bands[n-1].X+tl.Bands[n-1].W {
 		last := &tl.Bands[n-1]
@@ -195,7 +195,7 @@ func (tl *timeline) leaders(h *history.History) {
 	}
 }
 
-// lanes draws a row a key, those of violations first if not all fit.
+// lanes draws one row per key. Keys with violations come first, so they are truncated last.
 func (tl *timeline) lanes(h *history.History, violations []check.Explanation) {
 	owned := tl.ownership(h)
 	keys := make([]string, 0, len(owned))
@@ -255,7 +255,7 @@ func (tl *timeline) marks(violations []check.Explanation) {
 	}
 }
 
-// ownership returns the bars of each key: tenures as holders told them.
+// ownership returns a bar for each tenure that a holder has recorded, by key.
 func (tl *timeline) ownership(h *history.History) map[string][]bar {
 	bars := make(map[string][]bar)
 	for key, tenures := range check.Tenures(h) {
@@ -281,7 +281,7 @@ func (tl *timeline) owned(owner string, epoch uint64, from, to time.Duration) ba
 	return b
 }
 
-// colour gives a name a colour of its own, as far as there are enough.
+// colour derives a colour from a name. Different names usually get different colours.
 func colour(name string) string {
 	h := fnv.New32a()
 	_, _ = h.Write([]byte(name)) // never fails
