@@ -95,7 +95,7 @@ func (o *outcome) lacks(t *testing.T, name string) bool {
 	if o.report == nil || o.report.Judgement.Verdict != check.Unknown {
 		return false
 	}
-	t.Run(name, func(t *testing.T) { t.Skipf("the run shows nothing: %q", o.report.Judgement.Reasons) })
+	t.Run(name, func(t *testing.T) { longtest.Missed(t, "the run shows nothing: %q", o.report.Judgement.Reasons) })
 	return true
 }
 

@@ -26,7 +26,10 @@ type quarantining struct {
 }
 
 func (f *quarantining) Write(ctx context.Context, r jepsenlite.Replica, key string, value uint64) (jepsenlite.Ack, error) {
-	if key == "k1" && value > 1 {
+	f.mu.Lock()
+	written := len(f.values[key]) > 0
+	f.mu.Unlock()
+	if key == "k1" && written {
 		f.once.Do(func() { f.until = time.Now().Add(f.lasts) })
 		if time.Now().Before(f.until) {
 			return jepsenlite.Ack{}, fmt.Errorf("503: unavailable (not applied): %v", tenanterr.ErrQuarantined)

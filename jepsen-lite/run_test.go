@@ -51,7 +51,7 @@ func TestRegressions(t *testing.T) {
 			case check.Violated:
 				t.Errorf("want valid:\n%s", &told)
 			case check.Unknown:
-				t.Skipf("the run lacks what its plan called for:\n%s", &told)
+				longtest.Missed(t, "the run lacks what its plan called for:\n%s", &told)
 			}
 		})
 	}

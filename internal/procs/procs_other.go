@@ -11,7 +11,7 @@ func FindSocket(_, _ netip.AddrPort) Socket { return "" }
 func (IDs) Sockets() map[Socket]bool { return nil }
 
 // Ports returns nothing on this system.
-func (IDs) Ports() (listens, connects []string) { return nil, nil }
+func Ports() (listens, connects map[Socket]string) { return nil, nil }
 
 // Descendants returns nothing on this system.
 func Descendants(int) []int { return nil }

@@ -34,19 +34,16 @@ func (ids IDs) Sockets() map[Socket]bool {
 	return open
 }
 
-// Ports returns the TCP ports on which the processes listen, and the remote ports of their connections.
-func (ids IDs) Ports() (listens, connects []string) {
-	if len(ids) == 0 {
-		return nil, nil
-	}
-	open := ids.Sockets()
+// Ports returns the local port of each listening TCP socket in this network namespace, and the
+// remote port of each connected one.
+func Ports() (listens, connects map[Socket]string) {
+	listens, connects = make(map[Socket]string), make(map[Socket]string)
 	for _, row := range tcpRows() {
-		switch {
-		case !open[Socket(row[inodeColumn])]:
-		case row[stateColumn] == listening:
-			listens = append(listens, portOf(row[localColumn]))
-		case row[stateColumn] == established:
-			connects = append(connects, portOf(row[remoteColumn]))
+		switch s := Socket(row[inodeColumn]); row[stateColumn] {
+		case listening:
+			listens[s] = portOf(row[localColumn])
+		case established:
+			connects[s] = portOf(row[remoteColumn])
 		}
 	}
 	return listens, connects
@@ -64,9 +61,11 @@ func FindSocket(local, remote netip.AddrPort) Socket {
 // searchTable takes milliseconds, but also works on kernels without sock_diag.
 func searchTable(local, remote netip.AddrPort) Socket {
 	from, to := fmt.Sprintf(":%04X", local.Port()), fmt.Sprintf(":%04X", remote.Port())
-	for _, row := range tcpRows() {
-		if strings.HasSuffix(row[localColumn], from) && strings.HasSuffix(row[remoteColumn], to) {
-			return Socket(row[inodeColumn])
+	for range 3 { // a read can skip rows while other sockets close
+		for _, row := range tcpRows() {
+			if strings.HasSuffix(row[localColumn], from) && strings.HasSuffix(row[remoteColumn], to) {
+				return Socket(row[inodeColumn])
+			}
 		}
 	}
 	return ""

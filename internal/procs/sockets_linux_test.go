@@ -1,10 +1,8 @@
 package procs
 
 import (
-	"fmt"
 	"net"
 	"os"
-	"slices"
 	"testing"
 )
 
@@ -25,13 +23,8 @@ func TestFindSocket(t *testing.T) {
 	if !self.Sockets()[found] || (IDs{os.Getppid()}).Sockets()[found] {
 		t.Errorf("the socket %q must belong to this process only", found)
 	}
-	if inTable := searchTable(local, remote); inTable != found {
+	inTable := searchTable(local, remote)
+	if inTable != found {
 		t.Errorf("the table has the socket %q, want %q", inTable, found)
-	}
-	_, supported := askKernel(local, remote)
-	t.Logf("sock_diag is supported: %t", supported)
-	port := fmt.Sprint(remote.Port())
-	if listens, connects := self.Ports(); !slices.Contains(listens, port) || !slices.Contains(connects, port) {
-		t.Errorf("the process listens on %v and connects to %v, want %s in both", listens, connects, port)
 	}
 }

@@ -63,7 +63,11 @@ func (a *Arena) aim(ctx context.Context, p *plan.Plan) error {
 	achieved, stuck := make(map[string]bool), false
 	for i := 0; i < len(queue); i++ {
 		name := queue[i]
-		if achieved[name] && time.Since(start) > planned*4/3 && (name != plan.LateWrite || m.holds.failure() == nil) {
+		budget := planned * 9 / 8
+		if name == plan.LateWrite && !m.holds.certain && len(m.holds.at) > 0 {
+			budget = planned * 4 / 3 // the repetition tries another way
+		}
+		if achieved[name] && time.Since(start) > budget && (name != plan.LateWrite || m.holds.failure() == nil) {
 			m.Record(history.Event{Kind: history.Note, Msg: "skipped a repetition of " + name + ": the run is behind schedule"})
 		} else {
 			err := m.run(ctx, name)

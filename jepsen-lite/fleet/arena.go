@@ -329,9 +329,10 @@ func (a *Arena) Carry(ctx context.Context, p *plan.Plan, out *history.Writer, te
 		return err
 	}
 	a.noteUntested(p)
-	direct := a.directLinks()
+	direct := make(chan []string, 1)
+	go func() { direct <- a.directLinks() }() // it takes seconds on a host with many sockets
 	err := a.phases(ctx, p)
-	a.noteUncutLinks(append(direct, a.directLinks()...))
+	a.noteUncutLinks(append(<-direct, a.directLinks()...))
 	switch {
 	case err != nil:
 		return err

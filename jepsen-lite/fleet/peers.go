@@ -46,19 +46,26 @@ func (a *Arena) peerLinks(among []Replica) []string {
 // directLinks returns the links between replicas that have a connection without a relay, as in
 // "r1>r2 ({addr2})".
 func (a *Arena) directLinks() (direct []string) {
-	listeners, connects := make(map[string]Replica), make(map[string][]string)
+	owners := make(map[procs.Socket]Replica)
 	for _, r := range a.replicas {
-		var listens []string
-		listens, connects[r.Name] = a.processesOf(r.Name).Ports()
-		for _, port := range listens {
+		for socket := range a.processesOf(r.Name).Sockets() {
+			owners[socket] = r
+		}
+	}
+	if len(owners) == 0 {
+		return nil
+	}
+	listens, connects := procs.Ports()
+	listeners := make(map[string]Replica) // by port
+	for socket, r := range owners {
+		if port, ok := listens[socket]; ok {
 			listeners[port] = r
 		}
 	}
-	for from, ports := range connects {
-		for _, port := range ports {
-			if to, ok := listeners[port]; ok && to.Name != from {
-				direct = append(direct, plan.Link(from, to.Name)+" ("+describePort(to, port)+")")
-			}
+	for socket, from := range owners {
+		port := connects[socket]
+		if to, ok := listeners[port]; ok && to.Name != from.Name {
+			direct = append(direct, plan.Link(from.Name, to.Name)+" ("+describePort(to, port)+")")
 		}
 	}
 	return direct
