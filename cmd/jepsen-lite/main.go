@@ -78,6 +78,7 @@ var errUsage = errors.New("invalid usage")
 
 var verbs = map[string]func(args []string, env environment) (int, error){
 	"run":     run,
+	"version": printVersion,
 	"replay":  replay,
 	"shrink":  shrink,
 	"check":   checkHistory,

@@ -10,6 +10,7 @@ usage:
   jepsen-lite shrink DIR|PLAN [flags]   remove faults from a plan while it still fails
   jepsen-lite check HISTORY [--out DIR] check a saved history
   jepsen-lite mutants [flags]           insert known bugs and verify that each is detected
+  jepsen-lite version                   print the version
 
 flags of run:
   --arena NAME     virtual (simulated, in virtual time) or process (real processes) (default virtual)
