@@ -39,6 +39,9 @@ const (
 	batchBytes = 1 << 20
 	rowBytes   = 1 << 10 // counted for each call, so a batch has at most 1,024
 
+	// A replay or a checkpoint reads every segment. Those up to contract.SmallBytes share statements.
+	batchSegments = 32
+
 	// Retries do not share statements. After an outage every key has one.
 	maxRetries = 8
 )
@@ -78,6 +81,7 @@ type Backend struct {
 	schemaErr        error
 	hasTables        atomic.Bool
 	heads            batch.Batcher[*headRow]
+	segments         batch.Batcher[*segmentRow]
 	puts, fencedPuts batch.Batcher[objectRow]
 	retries          chan struct{} // a slot for each repeated Put that is running
 }
@@ -90,6 +94,7 @@ type headRow struct {
 func newBackend(db *sql.DB, schema string) *Backend {
 	p := &Backend{pool: pool{db: db}, sql: newStatements(schema), retries: make(chan struct{}, maxRetries)}
 	p.heads = batch.Batcher[*headRow]{Run: p.readHeads, Lanes: lanes, MaxSize: batchBytes, Gather: true}
+	p.segments = batch.Batcher[*segmentRow]{Run: p.readSegments, Lanes: lanes, MaxSize: batchSegments, Gather: true}
 	p.puts = batch.Batcher[objectRow]{Run: p.putObjects, Lanes: lanes, MaxSize: batchBytes, Gather: true}
 	p.fencedPuts = batch.Batcher[objectRow]{Run: p.putFencedObjects, Lanes: lanes, MaxSize: batchBytes, Gather: true}
 	return p
@@ -144,7 +149,43 @@ func (p *Backend) Swap(ctx context.Context, id, old string, data []byte) (string
 	return strconv.FormatInt(previous+1, 10), err
 }
 
+type segmentRow struct {
+	id, name string
+	found    bool
+	data     []byte // nil if it is too large for a batch
+}
+
+func (p *Backend) readSegments(ctx context.Context, wanted []*segmentRow) error {
+	ids, names := make([]string, len(wanted)), make([]string, len(wanted))
+	for i, row := range wanted {
+		ids[i], names[i] = row.id, row.name
+	}
+	return p.query(ctx, p.sql.getSmall, parameters{a: strings.Join(ids, ","), b: strings.Join(names, ",")}, func(rows *sql.Rows) error {
+		var n int
+		var data []byte
+		if err := rows.Scan(&n, &data); err != nil {
+			return err
+		}
+		if n < 1 || n > len(wanted) {
+			return errPooler
+		}
+		wanted[n-1].found, wanted[n-1].data = true, data
+		return nil
+	})
+}
+
 func (p *Backend) Get(ctx context.Context, id, name string) (data []byte, err error) {
+	if strings.HasPrefix(name, "log-") && !contract.IsRetry(ctx) && checkListable(id, name) == nil {
+		row := &segmentRow{id: id, name: name}
+		switch err := p.segments.Do(ctx, row, 1); {
+		case err != nil:
+			return nil, err
+		case !row.found:
+			return nil, contract.ErrAbsent
+		case row.data != nil:
+			return row.data, nil
+		}
+	}
 	absent := contract.ErrAbsent
 	err = p.query(ctx, p.sql.get, parameters{a: id, b: name}, func(rows *sql.Rows) error {
 		absent = nil

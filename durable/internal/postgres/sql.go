@@ -9,6 +9,8 @@ import (
 	"fmt"
 	"strings"
 	"time"
+
+	"example.com/tenure/durable/internal/contract"
 )
 
 // A pooler in transaction mode can deliver one client's parameters to the statement that
@@ -56,7 +58,7 @@ func (s statement) arguments(p parameters) []any { return []any{s.tag, p.a, p.b,
 type statements struct {
 	createTables                                         string
 	heads, create, swap, put, get, delete, list, listIDs statement
-	confirm, findTables, putFenced, size                 statement
+	confirm, findTables, putFenced, size, getSmall       statement
 }
 
 // newStatements uses the search path if schema is empty.
@@ -98,6 +100,9 @@ func newStatements(schema string) statements {
 			WHERE {guard} AND ` + syncCommit + `
 			AND (SELECT substr(data, 1, 24) FROM tenure_heads WHERE id = key FOR SHARE SKIP LOCKED) = substr($5::bytea, split_part(span, '+', 1)::int + 1, 24)
 			ON CONFLICT (id, name) DO UPDATE SET data = excluded.data`),
+		getSmall: define(`SELECT n, CASE WHEN octet_length(data) <= ` + fmt.Sprint(contract.SmallBytes) + ` THEN data END
+			FROM unnest((SELECT string_to_array($2::text, ',')), (SELECT string_to_array($3::text, ','))) WITH ORDINALITY wanted (key, object, n),
+			LATERAL (SELECT data FROM tenure_objects WHERE id = key AND name = object LIMIT 1) found WHERE {guard}`),
 		get:     define(`SELECT data FROM tenure_objects WHERE id = $2::text AND name = $3::text AND {guard}`),
 		delete:  define(`DELETE FROM tenure_objects WHERE id = $2::text AND name = ANY (string_to_array($3::text, ',')) AND {guard} AND ` + syncCommit),
 		list:    define(`SELECT name FROM tenure_objects WHERE id = $2::text AND name > $3::text AND {guard} ORDER BY name LIMIT ` + fmt.Sprint(pageRows)),
