@@ -63,7 +63,8 @@ func TestPostgresSuccessorWaitsForACheckedWrite(t *testing.T) {
 	usePostgres(t)
 	for _, level := range []string{"read%20committed", "repeatable%20read", "serializable"} {
 		t.Run(level, func(t *testing.T) {
-			takeOverDuringCommit(t, connect(t, setting(t, "DURABLE_POSTGRES")+"&default_transaction_isolation="+level))
+			b, schema := openURL(t, setting(t, "DURABLE_POSTGRES")+"&default_transaction_isolation="+level)
+			takeOverDuringCommit(t, b, schema)
 		})
 	}
 }
@@ -74,15 +75,19 @@ func TestPgBouncerSuccessorWaitsForACheckedWrite(t *testing.T) {
 			db, err := sql.Open(driver, setting(t, "DURABLE_PGBOUNCER")+" "+option)
 			must(t, err)
 			defer db.Close()
-			takeOverDuringCommit(t, db)
+			schema := "s" + strings.ToLower(rand.Text())
+			takeOverDuringCommit(t, durable.PostgresIn(db, schema), schema)
 		})
 	}
+	eachRoute(t, func(t *testing.T, url string) {
+		b, schema := openURL(t, url)
+		takeOverDuringCommit(t, b, schema)
+	})
 }
 
 // takeOverDuringCommit pauses a write between its check of the head and its commit.
-func takeOverDuringCommit(t *testing.T, db *sql.DB) {
-	admin, schema := connect(t, setting(t, "DURABLE_POSTGRES")), "s"+strings.ToLower(rand.Text())
-	b := durable.PostgresIn(db, schema)
+func takeOverDuringCommit(t *testing.T, b durable.Backend, schema string) {
+	admin := connect(t, setting(t, "DURABLE_POSTGRES"))
 	owner, _ := openLog(t, b, 1)
 	exec(t, admin, strings.ReplaceAll(`CREATE TABLE S.pause ();
 		CREATE FUNCTION S.pause() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN LOCK S.pause; RETURN NULL; END $$;

@@ -4,6 +4,7 @@ go 1.25.0
 
 replace (
 	example.com/tenure => ../..
+	example.com/tenure/durable/remote => ../remote
 	example.com/tenure/durable/s3store => ../s3store
 )
 
@@ -12,6 +13,7 @@ tool example.com/tenure/examples/notes
 
 require (
 	example.com/tenure v0.6.0
+	example.com/tenure/durable/remote v0.6.0
 	example.com/tenure/durable/s3store v0.6.0
 	github.com/aws/aws-sdk-go-v2 v1.45.1
 	github.com/aws/aws-sdk-go-v2/service/s3 v1.109.1

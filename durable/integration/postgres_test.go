@@ -163,18 +163,20 @@ func TestPostgresTenantsShareStatements(t *testing.T) {
 }
 
 func TestPostgresDroppedConnectionsBreakNoLog(t *testing.T) {
-	name := "t" + strings.ToLower(rand.Text())
 	admin := connect(t, setting(t, "DURABLE_POSTGRES"))
-	var state scenario.State
-	log, err := durable.New(durable.Postgres(newSchema(t, "&application_name="+name))).Open(t.Context(), "k", scenario.Lease(t, 1), state.Options())
-	must(t, err)
-	for range 3 {
-		if exec(t, admin, `SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = $1`, name) == 0 {
-			t.Fatal("found no connection")
-		}
-		_, err = log.Append(t.Context(), []byte("x"))
+	eachRoute(t, func(t *testing.T, url string) {
+		b, schema := openURL(t, url)
+		var state scenario.State
+		log, err := durable.New(b).Open(t.Context(), "k", scenario.Lease(t, 1), state.Options())
 		must(t, err)
-	}
+		for range 3 {
+			if exec(t, admin, `SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE query LIKE $1`, "%"+schema+"%") == 0 {
+				t.Fatal("found no connection")
+			}
+			_, err = log.Append(t.Context(), []byte("x"))
+			must(t, err)
+		}
+	})
 }
 
 // The setting applies to the whole server, so this test must not run in parallel.

@@ -6,6 +6,7 @@ package postgres
 import (
 	"cmp"
 	"context"
+	"database/sql"
 	"errors"
 	"fmt"
 	"net"
@@ -51,8 +52,8 @@ var causes = [][2]string{
 //	schema          the schema of the tables (default: the connection's current schema)
 //	pool_max_conns  the limit of connections (default $TENURE_POOL_MAX_CONNS, or else 16)
 //
-// By default it uses no named prepared statements, so it works behind a transaction pooler.
-// Without a pooler, pgx's default_query_exec_mode=cache_statement saves the server CPU time.
+// Unless the URL sets default_query_exec_mode, a direct connection uses prepared statements and
+// LZ4 compression. One through a pooler keeps no session state.
 func Open(_ context.Context, url string) (durable.Backend, func() error, error) {
 	config, err := parse(url)
 	if err != nil {
@@ -65,7 +66,6 @@ func Open(_ context.Context, url string) (durable.Backend, func() error, error) 
 	schema := config.RuntimeParams["schema"]
 	delete(config.RuntimeParams, "schema")
 	delete(config.RuntimeParams, "pool_max_conns")
-	config.DefaultQueryExecMode = execMode(url, config)
 	if dial := config.DialFunc; config.ConnectTimeout == 0 {
 		config.DialFunc = func(ctx context.Context, network, addr string) (net.Conn, error) {
 			ctx, cancel := context.WithTimeout(ctx, dialTimeout)
@@ -74,7 +74,11 @@ func Open(_ context.Context, url string) (durable.Backend, func() error, error) 
 		}
 	}
 
-	db := stdlib.OpenDB(*config)
+	connector := stdlib.GetConnector(*config)
+	if !strings.Contains(url, "default_query_exec_mode=") {
+		connector = preferDirect(*config)
+	}
+	db := sql.OpenDB(connector)
 	db.SetMaxOpenConns(connections)
 	db.SetMaxIdleConns(connections)
 	db.SetConnMaxLifetime(connectionLifetime)
@@ -130,12 +134,4 @@ func splitsPassword(config *pgx.ConnConfig) bool {
 		_, rest, _ := strings.Cut(value, "@")
 		return strings.ContainsAny(rest, ":/")
 	})
-}
-
-// execMode replaces pgx's default, which a transaction pooler breaks, unless url sets a mode.
-func execMode(url string, parsed *pgx.ConnConfig) pgx.QueryExecMode {
-	if strings.Contains(url, "default_query_exec_mode=") {
-		return parsed.DefaultQueryExecMode
-	}
-	return pgx.QueryExecModeExec
 }
