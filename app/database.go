@@ -20,6 +20,14 @@ import (
 // maxTurnWait limits how long a write waits for the tenant's other writes.
 const maxTurnWait = 10 * time.Second
 
+// Package sql keeps quietReaders idle connections. A tenant that needs more would open the file
+// and parse the schema for many of its reads.
+const (
+	quietReaders   = 2
+	busyReaders    = 16
+	readerIdleTime = 5 * time.Second
+)
+
 // A database is an open tenant.
 type database struct {
 	replica         *replica
@@ -29,6 +37,9 @@ type database struct {
 	readers, writer *sql.DB
 	jobs            schedule
 	warning         error // about its migrations
+
+	viewers atomic.Int32 // running read transactions
+	busy    sync.Once
 
 	turn chan struct{} // held during a write transaction
 	// These count write transactions, including those that were rolled back.
@@ -49,9 +60,9 @@ func (r *replica) open(ctx context.Context, name string, lease *holder.Lease) (*
 	s, path := r.schema, file.Path()
 	d := &database{
 		replica: r, name: name, lease: lease, file: file, turn: make(chan struct{}, 1),
-		writer: connect(s.sqlite, s.dsn(path), "foreign_keys = ON"),
+		writer: connect(cachingDriver{s.sqlite}, s.dsn(path), "foreign_keys = ON"),
 		// Unless the DSN says so, ncruces takes the write lock in Begin, and resets query_only.
-		readers: connect(s.sqlite, s.dsn(path, "mode=ro", "_pragma=query_only(1)"), "query_only = ON"),
+		readers: connect(cachingDriver{s.sqlite}, s.dsn(path, "mode=ro", "_pragma=query_only(1)"), "query_only = ON"),
 	}
 	changed := make(chan struct{})
 	d.changed.Store(&changed)
@@ -105,6 +116,14 @@ func (d *database) isDurable() bool { return d.durable.Load() >= d.begun.Load() 
 
 // view runs a read transaction.
 func (d *database) view(read func(*sql.Tx) error) error {
+	viewers := d.viewers.Add(1)
+	defer d.viewers.Add(-1)
+	if viewers > quietReaders {
+		d.busy.Do(func() { // not earlier, because the idle time costs a goroutine
+			d.readers.SetMaxIdleConns(busyReaders)
+			d.readers.SetConnMaxIdleTime(readerIdleTime)
+		})
+	}
 	tx, err := d.readers.Begin()
 	if err != nil {
 		return err
@@ -134,7 +153,7 @@ func (d *database) commit(ctx, request context.Context, change func(*sql.Tx) err
 	defer func() {
 		if !committed {
 			_ = tx.Rollback() // it fails if change has ended the transaction, which may have added jobs
-			if s, err := summarize(d.writer.QueryRow(summaryQuery)); err == nil {
+			if s, err := summarize(d.writer.QueryRow); err == nil {
 				d.jobs.set(s)
 			}
 		}
@@ -146,7 +165,7 @@ func (d *database) commit(ctx, request context.Context, change func(*sql.Tx) err
 	if err := change(tx); err != nil {
 		return err
 	}
-	s, err := summarize(tx.QueryRow(summaryQuery))
+	s, err := summarize(tx.QueryRow)
 	if errors.Is(err, sql.ErrTxDone) {
 		return errors.New("app: the function has ended the transaction of Write; return nil to commit, or an error to roll back")
 	} else if err != nil {

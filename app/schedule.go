@@ -28,23 +28,34 @@ type summary struct {
 	failure string // describes the oldest failing jobs, if any
 }
 
-const summaryQuery = `SELECT
-	(SELECT min(due) FROM _tenure_jobs),
-	(SELECT coalesce(max(id), 0) FROM _tenure_jobs),
-	coalesce((SELECT group_concat('job ' || name || ' ' || quote(substr(key, 1, 64)) || ', attempt ' || attempts || ': ' || error, '; ')
-		FROM (SELECT name, key, attempts, error FROM _tenure_jobs WHERE error IS NOT NULL ORDER BY id LIMIT 3)), ''),
-	(SELECT count(*) FROM (SELECT 1 FROM _tenure_jobs WHERE error IS NOT NULL LIMIT 1000 OFFSET 3))`
+// Every write runs summaryQuery, so it leaves the rare work to failureQuery.
+const (
+	summaryQuery = `SELECT
+		(SELECT min(due) FROM _tenure_jobs) AS due,
+		(SELECT max(id) FROM _tenure_jobs) AS id,
+		EXISTS (SELECT 1 FROM _tenure_jobs WHERE error IS NOT NULL) AS failing`
+	failureQuery = `SELECT
+		coalesce((SELECT group_concat('job ' || name || ' ' || quote(substr(key, 1, 64)) || ', attempt ' || attempts || ': ' || error, ?)
+			FROM (SELECT name, key, attempts, error FROM _tenure_jobs WHERE error IS NOT NULL ORDER BY id LIMIT 3)), ''),
+		(SELECT count(*) FROM (SELECT 1 FROM _tenure_jobs WHERE error IS NOT NULL LIMIT 1000 OFFSET 3))`
+)
 
-func summarize(row *sql.Row) (s summary, err error) {
-	var due sql.NullInt64
-	var more int
-	err = row.Scan(&due, &s.lastID, &s.failure, &more)
-	if more > 0 {
-		s.failure += fmt.Sprintf("; and %d more in _tenure_jobs", more)
-	}
-	s.due = due.Int64
+// summarize reads the job table. The caller has the tenant's turn to write.
+func summarize(queryRow func(string, ...any) *sql.Row) (summary, error) {
+	var due, lastID sql.NullInt64
+	var failing bool
+	err := queryRow(summaryQuery).Scan(&due, &lastID, &failing)
+	s := summary{due: due.Int64, lastID: lastID.Int64}
 	if !due.Valid {
 		s.due = never
+	}
+	if err != nil || !failing {
+		return s, err
+	}
+	var more int
+	err = queryRow(failureQuery, "; ").Scan(&s.failure, &more)
+	if more > 0 {
+		s.failure += fmt.Sprintf("; and %d more in _tenure_jobs", more)
 	}
 	return s, err
 }
