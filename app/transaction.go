@@ -15,6 +15,7 @@ import (
 	"example.com/tenure"
 	"example.com/tenure/fleet"
 	"example.com/tenure/internal/fleet/local"
+	"example.com/tenure/internal/stack"
 )
 
 const (
@@ -37,6 +38,7 @@ func (t *Tenant) supervised(work func(*sql.Tx) error) func(*sql.Tx) error {
 		exited := true
 		var panicked any
 		go func() {
+			stack.Grow()
 			defer close(c.returned)
 			defer func() {
 				panicked = recover()
@@ -122,13 +124,13 @@ func inTransaction() bool {
 		f := runtime.FuncForPC(pc - 1)
 		return f != nil && f.Entry() == mark
 	}
-	var stack [128]uintptr
-	for skip := 2; ; skip += len(stack) {
-		n := runtime.Callers(skip, stack[:])
-		if slices.ContainsFunc(stack[:n], isMark) {
+	var frames [128]uintptr
+	for skip := 2; ; skip += len(frames) {
+		n := runtime.Callers(skip, frames[:])
+		if slices.ContainsFunc(frames[:n], isMark) {
 			return true
 		}
-		if n < len(stack) {
+		if n < len(frames) {
 			return false
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"example.com/tenure"
 	"example.com/tenure/durable/internal/inflight"
 	"example.com/tenure/internal/ctxwait"
+	"example.com/tenure/internal/stack"
 )
 
 // A pendingAppend is one call of Append. While it is queued, its caller is waiting and
@@ -107,6 +108,7 @@ func (l *Log) unqueueLocked(p *pendingAppend) {
 // flush commits one batch at a time, so the log never has a gap.
 func (l *Log) flush() {
 	defer l.flushes.Done()
+	stack.Grow()
 	for {
 		share := l.awaitMemory()
 		batch, end := l.nextBatch(make([]*pendingAppend, 0, 16))

@@ -9,6 +9,7 @@ import (
 
 	"example.com/tenure/durable"
 	"example.com/tenure/holder"
+	"example.com/tenure/internal/stack"
 )
 
 var (
@@ -93,6 +94,7 @@ func (d *DB) joinLocked() *round {
 }
 
 func (d *DB) run() {
+	stack.Grow()
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for d.next != nil {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sync"
 	"time"
 
 	"example.com/tenure/durable"
@@ -19,6 +20,11 @@ const (
 	chaseAttempts = 100
 	chasePause    = 20 * time.Microsecond
 )
+
+// A roundBuffer holds the record of a typical round. A larger record allocates its own memory.
+type roundBuffer [32 << 10]byte
+
+var roundBuffers = sync.Pool{New: func() any { return new(roundBuffer) }}
 
 // A shipper copies commits from a database's WAL to its log. It has no lock of its own.
 type shipper struct {
@@ -89,7 +95,9 @@ func (s *shipper) copyCommits(closing bool) (appended bool, err error) {
 	// Freeze first, so that the database file holds nothing newer than the frames read.
 	due := !closing && s.snapshotDue() && f.freeze()
 	salt, length := f.salt, f.offset(f.frames)
-	g := group{shipper: s, record: record{flags: flagFirst, pageSize: f.pageSize}}
+	buffer := roundBuffers.Get().(*roundBuffer)
+	defer roundBuffers.Put(buffer) // Append keeps no reference to a record
+	g := group{shipper: s, record: record{flags: flagFirst, pageSize: f.pageSize, data: buffer[:0]}}
 	defer func() { g.share.Release() }()
 	if _, err := g.collect(); err != nil {
 		return false, err

@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"example.com/tenure/internal/ctxwait"
+	"example.com/tenure/internal/stack"
 )
 
 // A Batcher merges concurrent calls. A call joins only a batch that has not begun, so
@@ -78,6 +79,7 @@ func (b *Batcher[T]) leave(left *batch[T]) {
 // runLane passes its lane to another goroutine if a batch's last waiter leaves. A driver
 // that ignores the cancellation on a dead connection thus blocks no later call.
 func (b *Batcher[T]) runLane() {
+	stack.Grow()
 	for next := b.pop(); next != nil; next = b.pop() {
 		stop := context.AfterFunc(next.ctx, b.runLane)
 		next.err = b.Run(next.ctx, next.calls)

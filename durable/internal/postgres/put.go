@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	"example.com/tenure/durable/internal/batch"
 	"example.com/tenure/durable/internal/contract"
@@ -18,6 +19,11 @@ type objectRow struct {
 	id, name    string
 	fence, data []byte // sent as one span; fence is nil for Put
 }
+
+// A batchBuffer holds the data of a typical batch. A larger batch allocates its own memory.
+type batchBuffer [256 << 10]byte
+
+var batchBuffers = sync.Pool{New: func() any { return new(batchBuffer) }}
 
 // Shortcuts lets a writer store an object and check its head in one statement.
 func (p *Backend) Shortcuts() contract.Shortcuts { return contract.Shortcuts{PutFenced: p.putFenced} }
@@ -85,7 +91,12 @@ func (p *Backend) insert(ctx context.Context, s statement, rows []objectRow) (mi
 	}
 	data := rows[0].data
 	if offset != int64(len(data)) || data == nil { // nil would be NULL
-		data = bytes.Join(parts, nil)
+		buffer := batchBuffers.Get().(*batchBuffer)
+		defer batchBuffers.Put(buffer) // a driver has copied or sent its arguments when it returns
+		data = slices.Grow(buffer[:0], int(offset))
+		for _, part := range parts {
+			data = append(data, part...)
+		}
 	}
 	changed, err := p.exec(ctx, s, parameters{strings.Join(ids, ","), strings.Join(names, ","), string(spans[:len(spans)-1]), data})
 	return int64(len(rows)) - changed, err
