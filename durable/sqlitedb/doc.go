@@ -12,6 +12,6 @@
 // The package copies committed pages from the database's write-ahead log (WAL) to a
 // [durable.Log]. The local file is only a cache, so use PRAGMA synchronous=OFF.
 //
-// Everything except [Export] needs Linux. docs/guides/sqlite.md is the guide, and
-// docs/design/sqlite.md describes the protocol and the format.
+// Everything except [Export] needs Linux, or macOS for development. docs/guides/sqlite.md is
+// the guide, and docs/design/sqlite.md describes the protocol and the format.
 package sqlitedb
