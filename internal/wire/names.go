@@ -3,16 +3,22 @@ package wire
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
+	"slices"
 	"sync"
 	"time"
 )
 
 const (
-	// lookupPatience is how long a lookup may delay a caller if the name has known addresses.
-	lookupPatience = 50 * time.Millisecond
+	// dialPatience is how long a lookup may delay a dial if the name has known addresses.
+	dialPatience = 50 * time.Millisecond
+	// listPatience is the same for LookupPeer, whose caller cannot use a result that comes later.
+	listPatience = 500 * time.Millisecond
+	// shareFor is how long new callers share a running lookup, whose query may have been lost.
+	shareFor = 2 * time.Second
 	// lookupTimeout leaves the resolver time to pass over name servers that do not respond.
 	lookupTimeout = time.Minute
 	// maxNames limits the number of names that a process remembers.
@@ -32,7 +38,16 @@ var systemNames = newNames(func(ctx context.Context, host string) ([]string, err
 // The caller must verify the identity of the peer that it reaches. Never use this for a data
 // store: after a failover, the former primary would pass that check.
 func LookupPeer(ctx context.Context, host string) ([]string, error) {
-	return systemNames.lookup(ctx, host)
+	if isIP(host) {
+		return []string{host}, nil
+	}
+	ips, _, err := systemNames.lookup(ctx, host, listPatience)
+	return ips, err
+}
+
+func isIP(host string) bool {
+	_, err := netip.ParseAddr(host)
+	return err == nil
 }
 
 // names remembers the results of lookups. It is safe for concurrent use.
@@ -49,38 +64,39 @@ type lookup struct {
 	done  chan struct{} // closed when ips and err are set
 	ips   []string
 	err   error
+
+	withdrawn bool // a later lookup found that the name does not exist; under the lock of names
 }
 
 func newNames(resolve func(context.Context, string) ([]string, error)) *names {
 	return &names{resolve: resolve, known: make(map[string]*lookup), running: make(map[string]*lookup)}
 }
 
-func (n *names) lookup(ctx context.Context, host string) ([]string, error) {
-	if _, err := netip.ParseAddr(host); err == nil || host == "" {
-		return []string{host}, nil
-	}
+// lookup returns a name's addresses. If they are remembered ones, it also returns the slow or
+// failed lookup that they stand in for.
+func (n *names) lookup(ctx context.Context, host string, patience time.Duration) (ips []string, skipped *lookup, err error) {
 	current, last := n.start(host)
 	var overdue <-chan time.Time
 	if last != nil {
-		overdue = time.After(lookupPatience - time.Since(current.began))
+		overdue = time.After(patience - time.Since(current.began))
 	}
 	select {
 	case <-current.done:
 		if current.err == nil || last == nil {
-			return current.ips, current.err
+			return current.ips, nil, current.err
 		}
 	case <-overdue:
 	case <-ctx.Done():
-		return nil, fmt.Errorf("lookup %s: %w", host, ctx.Err())
+		return nil, nil, fmt.Errorf("lookup %s: %w", host, ctx.Err())
 	}
-	return last.ips, nil
+	return last.ips, current, nil
 }
 
 // start returns the running lookup of a name, and the last successful one or nil.
 func (n *names) start(host string) (current, last *lookup) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.running[host] == nil {
+	if l := n.running[host]; l == nil || time.Since(l.began) > shareFor {
 		n.running[host] = &lookup{began: time.Now(), done: make(chan struct{})}
 		go n.run(host, n.running[host])
 	}
@@ -95,7 +111,17 @@ func (n *names) run(host string, l *lookup) {
 
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	delete(n.running, host)
+	if n.running[host] == l {
+		delete(n.running, host)
+	}
+	last := n.known[host]
+	if last != nil && last.began.After(l.began) {
+		return
+	}
+	var failure *net.DNSError
+	if last != nil && errors.As(l.err, &failure) && failure.IsNotFound {
+		last.withdrawn = true
+	}
 	if l.err != nil {
 		return
 	}
@@ -119,25 +145,66 @@ func (n *names) forget(addr string) {
 	delete(n.known, host)
 }
 
-// DialPeer connects to HOST:PORT at the addresses that [LookupPeer] returns, whose rules apply.
-// The dialer's timeout does not include the lookup.
+// forgetIfWithdrawn forgets a name that no longer exists. Its peer has left, and a node of another
+// cluster may get its IP address. An empty node would take this cluster's hello for an invitation.
+func (n *names) forgetIfWithdrawn(host string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if last := n.known[host]; last != nil && last.withdrawn {
+		delete(n.known, host)
+	}
+}
+
+// DialPeer connects to HOST:PORT. Like [LookupPeer], whose rules apply, it falls back to the last
+// known addresses. The dialer's timeout does not include the lookup.
 func DialPeer(ctx context.Context, dialer *net.Dialer, addr string) (net.Conn, error) {
 	host, port, err := net.SplitHostPort(addr)
-	var ips []string
-	if err == nil {
-		ips, err = LookupPeer(ctx, host)
+	if err != nil || host == "" || isIP(host) {
+		return dialer.DialContext(ctx, "tcp", addr)
 	}
-	if err != nil {
-		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: err}
-	}
-	return dialAny(ctx, ips, func(ctx context.Context, ip string) (net.Conn, error) {
+	return systemNames.dial(ctx, host, func(ctx context.Context, ip string) (net.Conn, error) {
 		return dialer.DialContext(ctx, "tcp", net.JoinHostPort(ip, port))
 	})
 }
 
+type dialIP func(ctx context.Context, ip string) (net.Conn, error)
+
+var errMoved = errors.New("the name has a new address")
+
+// dial abandons the remembered addresses if a slow lookup finds a new one in the meantime.
+func (n *names) dial(ctx context.Context, host string, dial dialIP) (net.Conn, error) {
+	ips, skipped, err := n.lookup(ctx, host, dialPatience)
+	if err != nil {
+		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: err}
+	}
+	if skipped == nil {
+		return dialAny(ctx, ips, dial)
+	}
+	remembered, abandon := context.WithCancelCause(ctx)
+	defer abandon(nil)
+	go func() {
+		select {
+		case <-skipped.done:
+			if slices.ContainsFunc(skipped.ips, func(ip string) bool { return !slices.Contains(ips, ip) }) {
+				abandon(errMoved)
+			}
+		case <-remembered.Done():
+		}
+	}()
+	conn, err := dialAny(remembered, ips, dial)
+	if err == nil {
+		return conn, nil
+	}
+	if errors.Is(context.Cause(remembered), errMoved) {
+		return dialAny(ctx, skipped.ips, dial)
+	}
+	n.forgetIfWithdrawn(host)
+	return nil, err
+}
+
 // dialAny dials the addresses in order, overlapping slow attempts. It returns the first
 // connection, or else the error of the first address.
-func dialAny(ctx context.Context, ips []string, dial func(context.Context, string) (net.Conn, error)) (net.Conn, error) {
+func dialAny(ctx context.Context, ips []string, dial dialIP) (net.Conn, error) {
 	if len(ips) == 1 {
 		return dial(ctx, ips[0])
 	}

@@ -33,17 +33,17 @@ func TestLookupFallsBackToLastAddress(t *testing.T) {
 		for _, s := range []step{
 			{name: "an unknown name fails"},
 			{name: "the first lookup outlasts its caller", takes: 5 * time.Second, ip: "a", waits: time.Second},
-			{name: "the retry has its result", takes: 5 * time.Second, ip: "a", want: "a", waits: lookupPatience},
+			{name: "the retry has its result", takes: 5 * time.Second, ip: "a", want: "a", waits: dialPatience},
 			{name: "a failure", want: "a"},
-			{name: "no response", takes: 20 * time.Second, want: "a", waits: lookupPatience},
+			{name: "no response", takes: 20 * time.Second, want: "a", waits: dialPatience},
 			{name: "a changed address", ip: "b", want: "b"},
-			{name: "a change that arrives late", takes: time.Second, ip: "c", want: "b", waits: lookupPatience},
+			{name: "a change that arrives late", takes: time.Second, ip: "c", want: "b", waits: dialPatience},
 			{name: "the retry has the change", want: "c"},
 		} {
 			steps <- s
 			began := time.Now()
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-			ips, err := n.lookup(ctx, "peer")
+			ips, _, err := n.lookup(ctx, "peer", dialPatience)
 			cancel()
 			if strings.Join(ips, ",") != s.want || (err != nil) != (s.want == "") || time.Since(began) != s.waits {
 				t.Errorf("%s: got %q, %v after %v; want %q after %v", s.name, ips, err, time.Since(began), s.want, s.waits)
@@ -57,7 +57,7 @@ func TestLeastRecentNameIsDropped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNames(func(context.Context, string) ([]string, error) { return []string{"a"}, nil })
 		for i := range maxNames + 1 {
-			n.lookup(t.Context(), fmt.Sprint("peer", i))
+			n.lookup(t.Context(), fmt.Sprint("peer", i), dialPatience)
 			time.Sleep(time.Second)
 		}
 		if len(n.known) != maxNames || n.known["peer0"] != nil {
@@ -94,17 +94,6 @@ func TestRememberedAddressOfAnotherClusterIsDropped(t *testing.T) {
 }
 
 func TestDialTriesEachAddress(t *testing.T) {
-	dial := func(ctx context.Context, ip string) (net.Conn, error) {
-		switch ip {
-		case "refuses":
-			return nil, syscall.ECONNREFUSED
-		case "silent":
-			<-ctx.Done()
-			return nil, ctx.Err()
-		}
-		conn, _ := net.Pipe()
-		return conn, nil
-	}
 	synctest.Test(t, func(t *testing.T) {
 		for ips, want := range map[string]struct {
 			err   error
@@ -117,11 +106,79 @@ func TestDialTriesEachAddress(t *testing.T) {
 		} {
 			began := time.Now()
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-			_, err := dialAny(ctx, strings.Fields(ips), dial)
+			_, err := dialAny(ctx, strings.Fields(ips), dialFake)
 			cancel()
 			if !errors.Is(err, want.err) || time.Since(began) != want.after {
 				t.Errorf("%s: got %v after %v, want %+v", ips, err, time.Since(began), want)
 			}
+		}
+	})
+}
+
+// dialFake connects unless the address is "refuses" or "silent".
+func dialFake(ctx context.Context, ip string) (net.Conn, error) {
+	switch ip {
+	case "refuses":
+		return nil, syscall.ECONNREFUSED
+	case "silent":
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}
+	conn, _ := net.Pipe()
+	return conn, nil
+}
+
+func TestDialFollowsALateLookup(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newNames(func(context.Context, string) ([]string, error) {
+			time.Sleep(2 * dialPatience)
+			return []string{"works"}, nil
+		})
+		n.known["peer"] = &lookup{ips: []string{"silent"}}
+		ctx, cancel := context.WithTimeout(t.Context(), 3*dialPatience)
+		defer cancel()
+		if _, err := n.dial(ctx, "peer", dialFake); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+func TestNameIsForgottenWithItsPeer(t *testing.T) {
+	for _, c := range []struct {
+		ip             string
+		notFound, kept bool
+	}{
+		{ip: "works", notFound: true, kept: true},
+		{ip: "refuses", kept: true},
+		{ip: "refuses", notFound: true},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			n := newNames(func(context.Context, string) ([]string, error) { return nil, &net.DNSError{IsNotFound: c.notFound} })
+			n.known["peer"] = &lookup{ips: []string{c.ip}}
+			n.dial(t.Context(), "peer", dialFake)
+			if kept := n.known["peer"] != nil; kept != c.kept {
+				t.Errorf("%+v: the address is kept: %v", c, kept)
+			}
+		})
+	}
+}
+
+func TestLaterLookupOvertakesAStuckOne(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		began := time.Now()
+		n := newNames(func(context.Context, string) ([]string, error) {
+			if time.Since(began) > 0 {
+				return []string{"new"}, nil
+			}
+			time.Sleep(5 * shareFor)
+			return []string{"old"}, nil
+		})
+		stuck, _ := n.start("peer")
+		time.Sleep(2 * shareFor)
+		ips, _, _ := n.lookup(t.Context(), "peer", dialPatience)
+		<-stuck.done
+		if kept := n.known["peer"].ips; ips[0] != "new" || kept[0] != "new" {
+			t.Errorf("got %q and kept %q, want the newer result", ips, kept)
 		}
 	})
 }
