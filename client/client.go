@@ -226,7 +226,8 @@ func (c *Client) recheck() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		c.rechecking = false
-		if err == nil && c.avoided == addr {
+		var refused *wire.Refused // it responds promptly, and callers should see its reason
+		if (err == nil || errors.As(err, &refused)) && c.avoided == addr {
 			c.avoided = ""
 		}
 	}()
