@@ -8,6 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"example.com/tenure/internal/wire"
+	"example.com/tenure/node/internal/pace"
 )
 
 // When a process dies, its kernel closes its connections and refuses new ones. Followers that
@@ -61,7 +62,7 @@ func (n *Node) succeed(id, addr string, term uint64) {
 	if turn < 0 || n.unreachable() || !n.refuses(addr) {
 		return
 	}
-	n.awaitTurn(turn)
+	n.awaitTurn(turn, id)
 	for n.ctx.Err() == nil && !n.guard.Stalled() {
 		_, leads := n.leader()
 		if n.raft.Load().State() != raft.Follower || leads != "" && leads != addr {
@@ -92,11 +93,13 @@ func (n *Node) turnAfter(leader string) int {
 
 // awaitTurn gives the earlier voters time to complete their elections. It waits less once this
 // node has refused a vote, because that candidate will probably lose.
-func (n *Node) awaitTurn(turn int) {
+func (n *Node) awaitTurn(turn int, leader string) {
 	if turn == 0 {
 		return
 	}
-	patience := max(n.cfg.ElectionTimeout/4, min(n.timeouts().Slowest.Election(), n.cfg.longestElection()))
+	survivors := n.conditions(n.raft.Load())
+	survivors.Voters = slices.DeleteFunc(survivors.Voters, func(d pace.Delay) bool { return d.Node == leader })
+	patience := max(n.cfg.ElectionTimeout/4, min(survivors.Timeouts().Slowest.Election(), n.cfg.longestElection()))
 	select {
 	case <-time.After(time.Duration(turn) * patience):
 	case <-n.refused:

@@ -40,7 +40,7 @@ func (m *membership) isRemoved() bool {
 // membersAt asks the node at an address for the members. One of another cluster has no
 // say: the connection may be older than this node's own.
 func (m *membership) membersAt(addr string) (members []tenure.Member) {
-	ctx, cancel := context.WithTimeout(m.ctx, compareInterval)
+	ctx, cancel := context.WithTimeout(m.ctx, compareInterval+m.cfg.longestElection())
 	defer cancel()
 	if who, err := m.lookAt(ctx, addr); err == nil && who.ClusterID == m.node.identity().ClusterID {
 		_ = m.conns.Ask(ctx, addr, wire.OpMembers, nil, &members)

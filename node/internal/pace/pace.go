@@ -72,7 +72,8 @@ func (c Conditions) Timeouts() Timeouts {
 	backoff := c.Configured << min(c.FailedTerms, 5)
 	wanted := max(slowest.Election(), backoff)
 	return Timeouts{
-		Contact:  limit(2 * (usualSync + slowest.RoundTrip)),
+		// After the leader's exit, the first candidate syncs twice before it asks for votes.
+		Contact:  limit(3*usualSync + 2*slowest.RoundTrip),
 		Election: limit(wanted),
 		Stall:    2 * limit(max(3*usualSync, backoff)),
 		Slowest:  slowest,

@@ -20,11 +20,11 @@ func TestTimeouts(t *testing.T) {
 		contact, election, stall time.Duration
 	}{
 		{"fast", []Delay{fast, fast, fast}, 2, 0, 400 * ms, 400 * ms, 800 * ms},
-		{"slow disks", []Delay{slow, slow, slow}, 2, 0, 600 * ms, 1800 * ms, 1800 * ms},
+		{"slow disks", []Delay{slow, slow, slow}, 2, 0, 900 * ms, 1800 * ms, 1800 * ms},
 		{"only this disk is slow", []Delay{slow, fast, fast}, 2, 0, 400 * ms, 1800 * ms, 800 * ms},
 		{"one of three is slow", []Delay{fast, fast, slow}, 2, 0, 400 * ms, 1800 * ms, 800 * ms},
 		{"one of five is slow", []Delay{fast, fast, fast, fast, slow}, 3, 0, 400 * ms, 400 * ms, 800 * ms},
-		{"the majority needs the slow one", []Delay{slow, fast}, 2, 0, 600 * ms, 1800 * ms, 1800 * ms},
+		{"the majority needs the slow one", []Delay{slow, fast}, 2, 0, 900 * ms, 1800 * ms, 1800 * ms},
 		{"slow links", []Delay{{}, far, far}, 2, 0, 600 * ms, 1200 * ms, 800 * ms},
 		{"failed terms", []Delay{fast, fast}, 2, 2, 400 * ms, 1600 * ms, 3200 * ms},
 		{"cap of failed terms", []Delay{fast, fast}, 2, 1 << 60, 400 * ms, 4000 * ms, 8000 * ms},

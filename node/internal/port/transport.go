@@ -133,7 +133,8 @@ func (c TransportConfig) withDefaults() TransportConfig {
 //     corrupt the log (hashicorp/raft#695).
 //   - What comes in is checked before Raft sees it: see [Transport.Consumer].
 //   - A node whose disk hangs falls silent.
-//   - Close closes its connections, and nothing of it runs any more.
+//   - Close closes its connections, which ends the requests in flight. It does not
+//     wait for a write to the disk.
 //
 // It embeds the NetworkTransport, so that methods which Raft looks for by type
 // assertion, as RequestPreVote, are there.
