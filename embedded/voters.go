@@ -71,10 +71,8 @@ func (c *Config) resolveVoters() (err error) {
 	if err := wire.ValidateAddr("listen", c.Node.Listen, false); err != nil {
 		return err
 	}
-	for _, addr := range append([]string{c.Node.Listen}, v.Seeds...) {
-		if c.Node.TLS == nil && !v.Insecure && !seats.OnLoopback(addr) {
-			return &tenure.InvalidError{Field: "address", Value: strconv.Quote(addr), Bound: "on loopback without TLS: set Node.TLS, or Voters.Insecure in a private network"}
-		}
+	if c.Node.TLS == nil && !v.Insecure && !seats.OnLoopback(c.Node.Listen) {
+		return &tenure.InvalidError{Field: "listen", Value: strconv.Quote(c.Node.Listen), Bound: "on loopback without TLS: set Node.TLS, or Voters.Insecure in a private network"}
 	}
 	return nil
 }

@@ -38,7 +38,7 @@ type Config struct {
 	Count  int
 	Domain string
 	// Node has an ID, both addresses, a directory and a logger, and neither Peers nor Join.
-	Node node.Config
+	Node  node.Config
 	Terms launch.Terms
 	// StoredEpoch, if not nil, returns the highest epoch in the service's store.
 	StoredEpoch func(ctx context.Context) (uint64, error)

@@ -44,9 +44,6 @@ func (k *Keeper) setOperating(operating bool) {
 // any sign that one has existed.
 func (k *Keeper) Init(ctx context.Context) (result httpapi.InitResponse, err error) {
 	for {
-		if _, connected := k.bench(); connected {
-			return httpapi.InitResponse{ClusterID: k.Lineage().ClusterID}, nil
-		}
 		began := time.Now()
 		err = k.operate(ctx, func(found survey) (err error) {
 			result, err = k.create(ctx, found)
@@ -62,8 +59,8 @@ func (k *Keeper) Init(ctx context.Context) (result httpapi.InitResponse, err err
 func (k *Keeper) create(ctx context.Context, found survey) (result httpapi.InitResponse, err error) {
 	recovery := recoverCommand(k.cfg.Node.Advertise)
 	all := append(slices.Clip(found.replicas), k.ownStatus())
-	if i := slices.IndexFunc(all, hasLeader); i >= 0 {
-		return httpapi.InitResponse{ClusterID: all[i].Seats.ClusterID}, nil
+	if i := slices.IndexFunc(all, func(s httpapi.Status) bool { return s.Leader != "" }); i >= 0 {
+		return httpapi.InitResponse{ClusterID: all[i].ClusterID}, nil
 	}
 	if i := slices.IndexFunc(all, knowsCluster); i >= 0 {
 		return result, refuse("replica %s belongs to cluster %s, which has no leader: start a majority of its voters, or run %s", all[i].ID, all[i].Seats.ClusterID, recovery)

@@ -62,6 +62,7 @@ type Keeper struct {
 	status atomic.Pointer[func() httpapi.Status]
 
 	seated      atomic.Bool
+	vacated     atomic.Bool // the replica is leaving, and neither has a seat nor is taking one
 	standing    atomic.Int32
 	mayBeListed atomic.Bool // the cluster may list the node, although the node is empty
 	settled     atomic.Bool // the replica has been ready
@@ -277,7 +278,7 @@ func (k *Keeper) AwaitHandOver(ctx context.Context) error {
 // involved reports whether the replica still has a membership or a seat to give up.
 func (k *Keeper) involved() bool {
 	_, connected := k.bench()
-	if connected && k.seated.Load() {
+	if connected && !k.vacated.Load() {
 		return true
 	}
 	return k.Err() == nil && (k.node.Load().Status().ClusterID != "" || connected && k.mayBeListed.Load())

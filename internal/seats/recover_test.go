@@ -161,8 +161,11 @@ func TestReturningMajorityYields(t *testing.T) {
 	simulate(t, func(l *lab) {
 		l.create(4)
 		lost := l.voters()
-		l.lose(lost...)
-		_, err := l.recover(l.running[0], httpapi.RecoverRequest{})
+		l.kill(lost...)
+		_, err := l.running[0].Init(l.Context())
+		l.refused(err, "has no leader")
+		l.lose()
+		_, err = l.recover(l.running[0], httpapi.RecoverRequest{})
 		l.must(err)
 		for _, r := range lost {
 			if back := l.start(r.cfg); back.ownStatus().ClusterID != "" {

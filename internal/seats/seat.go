@@ -145,6 +145,7 @@ func (s *sitter) observe() seating {
 	}
 	s.last = now.bench
 	seated := len(now.own()) > 0
+	s.vacated.Store(now.leaving && !seated)
 	wasSeated := s.seated.Swap(seated)
 	if wasSeated && !seated && time.Since(s.renewed) >= seatTTL {
 		s.lapse()

@@ -22,7 +22,7 @@ const (
 	lapseMemory = 24 * time.Hour
 	// After a lapse, a replica waits before it takes an expired seat, four times longer each time.
 	firstPenalty = 2 * time.Second
-	maxPenalty = 2 * time.Minute
+	maxPenalty   = 2 * time.Minute
 )
 
 // A standing is what a replica's node contributes to the cluster.
