@@ -30,15 +30,20 @@ func (c *Client) ask(ctx context.Context, key string, op byte, request any, read
 }
 
 // readTime is how long a node may take to answer a read before another is asked: one that
-// is cut off from the leader waits for it as long as it may. Each further attempt may take
+// is cut off from the leader waits for it as long as it may. After a timeout, an attempt may take
 // twice as long, since a listing can.
 const readTime = time.Second
 
 // try makes a call at one node after the other until one answers or ctx ends.
 func (c *Client) try(ctx context.Context, key string, call func(context.Context, *wire.Conn, wire.Hello) error) error {
 	var cause error
+	limit := readTime
 	for attempt := 0; ; attempt++ {
-		err := c.once(ctx, readTime<<min(attempt, 6), call)
+		began := time.Now()
+		err := c.once(ctx, limit, call)
+		if time.Since(began) >= limit { // other failures say nothing about the time that the call needs
+			limit = min(2*limit, readTime<<6)
+		}
 		if err == nil || errors.Is(err, tenure.ErrInvalid) {
 			return err
 		}

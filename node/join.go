@@ -37,6 +37,9 @@ func (m *membership) seekAdmission() {
 // was given, and those of the members that it knows by now.
 func (m *membership) admitters() (found []string) {
 	addrs := strings.Split(m.cfg.Join, ",")
+	if m.cfg.Keeper != nil { // all members that the node knows may have left
+		addrs = m.cfg.Keeper.Nodes()
+	}
 	for _, p := range m.cfg.Peers {
 		if p.ID != m.cfg.ID {
 			addrs = append(addrs, p.Addr)

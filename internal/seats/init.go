@@ -59,7 +59,7 @@ func (k *Keeper) Init(ctx context.Context) (result httpapi.InitResponse, err err
 func (k *Keeper) create(ctx context.Context, found survey) (result httpapi.InitResponse, err error) {
 	recovery := recoverCommand(k.cfg.Node.Advertise)
 	all := append(slices.Clip(found.replicas), k.ownStatus())
-	if i := slices.IndexFunc(all, func(s httpapi.Status) bool { return s.Leader != "" }); i >= 0 {
+	if i := slices.IndexFunc(all, followsLeader); i >= 0 {
 		return httpapi.InitResponse{ClusterID: all[i].ClusterID}, nil
 	}
 	if i := slices.IndexFunc(all, knowsCluster); i >= 0 {
@@ -83,7 +83,10 @@ func (k *Keeper) create(ctx context.Context, found survey) (result httpapi.InitR
 	return httpapi.InitResponse(created), err
 }
 
-func hasLeader(s httpapi.Status) bool { return s.Leader != "" || s.Seats.Connected }
+func followsLeader(s httpapi.Status) bool { return s.Leader != "" }
+
+// hasLeader also counts a spare, whose knowledge can be a few seconds old.
+func hasLeader(s httpapi.Status) bool { return followsLeader(s) || s.Seats.Connected }
 
 func (k *Keeper) storedEpoch(ctx context.Context) (uint64, error) {
 	if k.cfg.StoredEpoch == nil {

@@ -14,6 +14,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"net/http"
 	"slices"
 	"sync"
@@ -68,6 +69,7 @@ type Keeper struct {
 	settled     atomic.Bool // the replica has been ready
 	leaving     atomic.Pointer[time.Time]
 	closing     atomic.Bool
+	sampled     atomic.Uint32 // the position of the last sample of the seeds
 
 	mu         sync.Mutex
 	known      knowledge
@@ -88,6 +90,7 @@ func Open(ctx context.Context, cfg Config) (*Keeper, error) {
 		k.keys = append(k.keys, fmt.Sprint(k.prefix(), i))
 	}
 	k.id.Store(&cfg.Node.ID)
+	k.sampled.Store(rand.Uint32())
 	k.web = NewHTTPClient(cfg.Node)
 	k.life, k.end = context.WithCancel(context.Background())
 	k.working, k.stop = context.WithCancelCause(k.life)

@@ -182,7 +182,7 @@ const (
 	searchSample   = 8
 	searchInterval = time.Second
 	// A leader asks patrolSample seeds per patrolInterval whether a recovery has superseded it.
-	patrolSample   = 2
+	patrolSample   = searchSample
 	patrolInterval = 5 * time.Second
 	// refreshInterval is how often a spare reads the highest epoch.
 	refreshInterval = 30 * time.Second

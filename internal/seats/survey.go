@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"math"
-	"math/rand/v2"
 	"net"
 	"net/http"
 	"slices"
@@ -36,7 +35,7 @@ type survey struct {
 	lookupErr    error
 }
 
-// survey asks the known voters and a random sample of the seeds' addresses. It learns from
+// survey asks the known voters and a sample of the seeds' addresses. It learns from
 // each response as it arrives.
 func (k *Keeper) survey(ctx context.Context, sample int) survey {
 	found := survey{unidentified: make(map[string]error)}
@@ -71,9 +70,8 @@ func (k *Keeper) survey(ctx context.Context, sample int) survey {
 	ask(k.voters())
 	mu.Unlock()
 	seeds, err := k.resolve(ctx)
-	rand.Shuffle(len(seeds), func(i, j int) { seeds[i], seeds[j] = seeds[j], seeds[i] })
 	mu.Lock()
-	ask(seeds[:min(sample, len(seeds))])
+	ask(k.nextSample(seeds, sample))
 	mu.Unlock()
 	asking.Wait()
 	found.lookupErr = err
@@ -82,6 +80,15 @@ func (k *Keeper) survey(ctx context.Context, sample int) survey {
 	k.known.surveyed = found
 	k.known.seeds = seeds
 	return found
+}
+
+// nextSample continues where the last sample ended, so that repeated samples cover all seeds.
+func (k *Keeper) nextSample(seeds []string, size int) []string {
+	if size >= len(seeds) {
+		return seeds
+	}
+	start := k.sampled.Add(uint32(size)) % uint32(len(seeds))
+	return slices.Concat(seeds[start:], seeds)[:size]
 }
 
 func (k *Keeper) statusAt(ctx context.Context, addr string) (httpapi.Status, error) {
@@ -97,7 +104,7 @@ func (k *Keeper) statusAt(ctx context.Context, addr string) (httpapi.Status, err
 // resolve returns every address of every seed. A custom network resolves names itself.
 func (k *Keeper) resolve(ctx context.Context) ([]string, error) {
 	if network := k.cfg.Node.Network; network != nil && network != wire.TCP() {
-		return slices.Clone(k.cfg.Seeds), nil
+		return k.cfg.Seeds, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
@@ -115,7 +122,7 @@ func (k *Keeper) resolve(ctx context.Context) ([]string, error) {
 		})
 	}
 	lookups.Wait()
-	return slices.Concat(addrs...), cmp.Or(errs...)
+	return sorted(addrs...), cmp.Or(errs...)
 }
 
 var errNoListener = errors.New("cannot connect")
