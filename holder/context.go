@@ -2,6 +2,7 @@ package holder
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 	"sync"
@@ -40,6 +41,19 @@ func (b *binding) Err() error {
 	return b.Context.Err()
 }
 
+// Value checks the gate when package context looks for b's cause. In Go 1.25,
+// [context.Cause] does that before it calls Err.
+func (b *binding) Value(key any) any {
+	value := b.Context.Value(key)
+	if value == b.Context {
+		b.check()
+	}
+	return value
+}
+
+// String keeps package fmt from reading fields that other goroutines write.
+func (b *binding) String() string { return fmt.Sprint(b.Context) }
+
 // check cancels b if the gate has closed. It does not rely on the goroutine that is ending
 // the lease's contexts, which may have been preempted.
 func (b *binding) check() {
@@ -70,6 +84,9 @@ func (c *workContext) Value(key any) any {
 	}
 	return c.Context.Value(key)
 }
+
+// String is like [binding.String].
+func (c *workContext) String() string { return fmt.Sprintf("%T.Do", c.Context) }
 
 // bind returns the context that ends with both. Where several ask first at the
 // same moment, or Do returns then, one of them wins, and the others take theirs
@@ -157,6 +174,18 @@ func (c *boundContext) Err() error {
 	c.check()
 	return c.Context.Err()
 }
+
+// Value is like [binding.Value].
+func (c *boundContext) Value(key any) any {
+	value := c.Context.Value(key)
+	if value == c.Context {
+		c.check()
+	}
+	return value
+}
+
+// String is like [binding.String].
+func (c *boundContext) String() string { return fmt.Sprint(c.Context) }
 
 // check returns nil while the gate is open. Otherwise it cancels c and returns the cause.
 func (c *boundContext) check() *tenure.FencedError {

@@ -3,6 +3,7 @@ package holder
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -39,6 +40,8 @@ func leaseOf(t *testing.T, cfg Config) *Lease {
 
 func hasErr(ctx context.Context) bool { return ctx.Err() != nil }
 
+func hasCause(ctx context.Context) bool { return errors.Is(context.Cause(ctx), tenure.ErrFenced) }
+
 func isDone(ctx context.Context) bool {
 	select {
 	case <-ctx.Done():
@@ -71,7 +74,7 @@ func TestContextsReportTheFenceWithoutTheKeeper(t *testing.T) {
 		},
 	}
 	for kind, with := range kinds {
-		for method, ended := range map[string]func(context.Context) bool{"Err": hasErr, "Done": isDone} {
+		for method, ended := range map[string]func(context.Context) bool{"Err": hasErr, "Done": isDone, "Cause": hasCause} {
 			t.Run(kind+"/"+method, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					l := unkeptLease(t)
@@ -83,6 +86,9 @@ func TestContextsReportTheFenceWithoutTheKeeper(t *testing.T) {
 }
 
 func crossFence(t *testing.T, l *Lease, ctx context.Context, ended func(context.Context) bool) {
+	if _, ok := ctx.(fmt.Stringer); !ok {
+		t.Error("printing the context would read its fields without a lock")
+	}
 	derived, cancel := context.WithCancel(ctx)
 	defer cancel()
 	sibling, cancelSibling := context.WithCancel(withLease(t.Context(), l))

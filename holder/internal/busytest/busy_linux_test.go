@@ -150,9 +150,9 @@ func TestBusyHolderKeepsItsLeases(t *testing.T) {
 		for _, tls := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s,tls=%t", role, tls), func(t *testing.T) {
 				t.Parallel()
-				var lost atomic.Int64
+				var kept, lost atomic.Int64
 				t.Cleanup(func() {
-					t.Logf("kept in %d of %d runs", int64(*runs)-lost.Load(), *runs)
+					t.Logf("kept in %d of %d runs", kept.Load(), *runs)
 					if lost.Load() > int64(*runs/10) {
 						t.Fail()
 					}
@@ -163,7 +163,9 @@ func TestBusyHolderKeepsItsLeases(t *testing.T) {
 						if _, err := begin(t, "127.0.0.1", replica{Role: role, TLS: tls, Leases: 10}).end(); err != nil {
 							lost.Add(1)
 							t.Log(err)
+							return
 						}
+						kept.Add(1)
 					})
 				}
 			})
