@@ -27,6 +27,13 @@ func (f *Fleet[T]) linkMembers() (members []link.Member) {
 	return members
 }
 
+// errRelayed fails a probe, so that a replica that several others cannot reach loses its tenants.
+var errRelayed = errors.New("it responds only through another replica")
+
+func (f *Fleet[T]) relayed(to *ElsewhereError) bool {
+	return f.peers.local.Routes.Relayed(httpproxy.HostPort(to.Owner.Addr), to.advert)
+}
+
 func (f *Fleet[T]) closeIdle(to link.Advert) {
 	f.peers.proxy.CloseIdle(to)
 	f.callTransport().CloseIdleConnections()
@@ -56,7 +63,7 @@ func (f *Fleet[T]) unrelayed() (broken []link.Detour) {
 	}
 	f.tenants.WithTable(func(t *state.Table) {
 		for _, p := range t.Running() {
-			if o := (*outages)[p.Owner]; o.reported && !t.IsUnreachable(p.Owner) {
+			if o := (*outages)[p.Owner]; o.reported && !o.relayed && !t.IsUnreachable(p.Owner) {
 				broken = append(broken, link.Detour{To: p.Replica, Since: o.began})
 			}
 		}

@@ -87,6 +87,10 @@ func breakOneLink(t *testing.T, c *callFleet, count int) {
 		t.Errorf("the problems are %q", causes)
 	}
 
+	if causes := serveFor("later", 15); count == 3 && !strings.Contains(causes, from.name+" (relayed by r") {
+		t.Errorf("the other direction is missing in %q", causes)
+	}
+
 	network.Heal(from.name, to.name)
 	if causes := serveFor("after the repair", 15); causes != "" {
 		t.Errorf("after the repair, the problems are %q", causes)
@@ -100,6 +104,20 @@ func breakOneLink(t *testing.T, c *callFleet, count int) {
 	if opens := c.opens.Load(); opens != 1 {
 		t.Errorf("the tenant opened %d times", opens)
 	}
+}
+
+func TestRelayDoesNotHideAnUnreachableReplica(t *testing.T) {
+	callTest(t, func(t *testing.T, c *callFleet) {
+		network := wiretest.NewNet()
+		c.joinOn(network, 4)
+		network.Cut("r0", "r1")
+		network.Cut("r0", "r2")
+		time.Sleep(45 * time.Second)
+		status, err := fleet.ReadStatus(t.Context(), c.store, "f")
+		if err != nil || !status.Replicas[0].Unreachable {
+			t.Errorf("the replicas are %+v (%v)", status.Replicas, err)
+		}
+	})
 }
 
 func TestBrokenLinkWithoutListenerIsAProblem(t *testing.T) {

@@ -3,6 +3,7 @@ package fleet
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"time"
@@ -29,6 +30,7 @@ type outage struct {
 	began    time.Time
 	probes   int
 	reported bool
+	relayed  bool // at the latest probe
 }
 
 // reportable reports whether an outage has lasted long enough. A replica with
@@ -78,6 +80,7 @@ func (f *Fleet[T]) watchReach() {
 				continue
 			}
 			o.began, o.probes = cmp.Or(o.began, began), o.probes+1
+			o.relayed = errors.Is(errs[i], errRelayed)
 			if !o.reported && f.reportable(owner, o) {
 				o.reported = true
 				f.cfg.Logger.Warn("replica is unreachable; check its server and Config.Addr", "replica", to.Replica, "addr", to.Addr, "error", errs[i])
@@ -112,6 +115,10 @@ func (f *Fleet[T]) probeAll(targets []*ElsewhereError, thorough bool) []error {
 	errs := make([]error, len(targets))
 	var probes sync.WaitGroup
 	for i, to := range targets {
+		if f.relayed(to) {
+			errs[i] = errRelayed
+			continue
+		}
 		probes.Go(func() { errs[i] = f.probe(ctx, to, thorough) })
 	}
 	probes.Wait()

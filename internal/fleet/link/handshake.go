@@ -10,6 +10,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"example.com/tenure/internal/wire"
 )
 
 const (
@@ -30,6 +32,10 @@ type Local struct {
 	Dial       func(ctx context.Context, network, addr string) (net.Conn, error)
 	Routes     *Routes // if it is nil, all connections are direct
 
+	// Dialer, if not nil, replaces Dial where a handshake follows. Those connections verify the
+	// replica, so they can use its last known address while DNS fails.
+	Dialer *net.Dialer
+
 	// accepted maps the local address of each open connection from a peer, by
 	// pointer, to whether it uses TLS. HTTP and gRPC servers both pass that value
 	// to handlers, and neither passes the connection.
@@ -45,10 +51,15 @@ func (l *Local) Connect(ctx context.Context, addr string, to Advert) (net.Conn, 
 	return l.Routes.connect(ctx, l, endpoint{addr, to})
 }
 
+func (l *Local) dialVerified(ctx context.Context, addr string) (net.Conn, error) {
+	if l.Dialer != nil {
+		return wire.DialPeer(ctx, l.Dialer, addr)
+	}
+	return l.Dial(ctx, "tcp", addr)
+}
+
 // try checks that the replica completes a handshake over a route.
 func (l *Local) try(ctx context.Context, via Member, addr string, to Advert) error {
-	ctx, cancel := context.WithTimeout(ctx, HandshakeTimeout)
-	defer cancel()
 	conn, err := l.connect(ctx, via, addr, to, to.Identity().Token)
 	if err == nil {
 		_ = conn.Close()

@@ -27,7 +27,7 @@ var errRelayed = errors.New("the connection was relayed")
 // as on a direct connection, so the identity check and TLS are end to end.
 func (l *Local) dialThrough(ctx context.Context, via Member, addr string, to Advert) (net.Conn, error) {
 	if via == direct {
-		return l.Dial(ctx, "tcp", addr)
+		return l.dialVerified(ctx, addr)
 	}
 	return l.connect(ctx, direct, via.Addr, via.Advert, askToRelay(via.Advert, addr, to))
 }
@@ -71,7 +71,7 @@ func (l *Local) dialTarget(conn net.Conn) (net.Conn, error) {
 			return nil, err
 		}
 	}
-	return l.Dial(ctx, "tcp", addr)
+	return l.dialVerified(ctx, addr)
 }
 
 func hostOf(addr string) string {

@@ -15,7 +15,8 @@ type routedConn struct {
 	abort  context.CancelFunc
 	// waited is 0 unless the connection has received nothing since a write. It is then 1
 	// plus the number of reviews since that write.
-	waited atomic.Int64
+	waited   atomic.Int64
+	received atomic.Bool // since the latest review began
 }
 
 // countWait counts one review, and reports whether the connection is suspect. That is so at
@@ -33,6 +34,7 @@ func (c *routedConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	if n > 0 {
 		c.waited.Store(0)
+		c.received.Store(true)
 	}
 	return n, err
 }

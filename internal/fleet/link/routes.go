@@ -16,6 +16,9 @@ const (
 	reviewEvery = 2 * time.Second
 	// suspectAgain limits the checks that a long poll causes.
 	suspectAgain = 5
+	// promptHandshake is the time that a new relay gets. A busy replica's handshakes are slow on
+	// every route, and one of several attempts would often be just within HandshakeTimeout.
+	promptHandshake = HandshakeTimeout / 2
 	// relaysTried limits the relays that one review tries.
 	relaysTried = 5
 	// drainReviews is how many reviews close idle connections after a change of route.
@@ -61,6 +64,14 @@ func (r *Routes) Detours() (detours []Detour) {
 		}
 	}
 	return detours
+}
+
+// Relayed reports whether new connections to a replica's listener use a relay.
+func (r *Routes) Relayed(addr string, to Advert) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	p := r.paths[endpoint{addr, to}]
+	return p != nil && p.via != direct
 }
 
 type endpoint struct {
@@ -162,6 +173,7 @@ func (p *path) suspects() []Member {
 		routes[p.via] = true
 	}
 	for c := range p.conns {
+		c.received.Store(false)
 		stalled := c.countWait()
 		if stalled {
 			routes[c.via] = true
@@ -171,7 +183,8 @@ func (p *path) suspects() []Member {
 }
 
 // review chooses the first route that works. It closes the connections of a suspect only if
-// that route fails after another one has worked, so a replica that was paused loses none.
+// that route fails after another one has worked, and has received nothing meanwhile. A replica
+// that is paused or busy therefore loses none.
 func (p *path) review(suspects []Member) {
 	members := p.Members()
 	target := slices.IndexFunc(members, func(m Member) bool { return m.Advert.Identity() == p.to.Identity() })
@@ -181,12 +194,19 @@ func (p *path) review(suspects []Member) {
 	}
 	name := members[target].Replica
 	routes := p.candidates(slices.Delete(members, target, target+1))
-	working := slices.IndexFunc(routes, p.works)
+	working := slices.IndexFunc(routes, func(via Member) bool {
+		if via == direct || via == p.via {
+			return p.works(via, HandshakeTimeout)
+		}
+		return p.works(via, promptHandshake)
+	})
 	if working < 0 {
 		return
 	}
 	best := routes[working]
-	broken := slices.DeleteFunc(suspects, func(via Member) bool { return via == best || p.works(via) })
+	broken := slices.DeleteFunc(suspects, func(via Member) bool {
+		return via == best || p.works(via, HandshakeTimeout) || p.receives(via)
+	})
 	if p.via != direct || slices.Contains(broken, direct) {
 		p.use(best, name)
 	}
@@ -203,7 +223,23 @@ func (p *path) candidates(relays []Member) []Member {
 	return append([]Member{direct}, relays[:min(len(relays), relaysTried)]...)
 }
 
-func (p *path) works(via Member) bool { return p.local.try(p.Life, via, p.addr, p.to) == nil }
+func (p *path) works(via Member, within time.Duration) bool {
+	ctx, cancel := context.WithTimeout(p.Life, within)
+	defer cancel()
+	return p.local.try(ctx, via, p.addr, p.to) == nil
+}
+
+// receives reports whether a connection of the route has received bytes during this review.
+func (p *path) receives(via Member) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for c := range p.conns {
+		if c.via == via && c.received.Load() {
+			return true
+		}
+	}
+	return false
+}
 
 func (p *path) use(via Member, target string) {
 	p.mu.Lock()

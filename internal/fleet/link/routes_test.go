@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -21,6 +22,7 @@ type mesh struct {
 	t       *testing.T
 	members map[string]Member
 	locals  map[string]*Local
+	delays  sync.Map // of dials, by "NAME ADDR"
 	leaving atomic.Pointer[string]
 }
 
@@ -50,7 +52,15 @@ func (m *mesh) start(name string, secure *tls.Config) {
 	m.members[name] = Member{Replica: name, Addr: name + ":80", Advert: advert}
 	m.locals[name] = &Local{
 		Identity: advert.Identity(), TLS: secure, RequireTLS: true,
-		Dial:   func(ctx context.Context, _, addr string) (net.Conn, error) { return m.Host(name).Dial(ctx, addr) },
+		Dial: func(ctx context.Context, _, addr string) (net.Conn, error) {
+			if delay, ok := m.delays.Load(name + " " + addr); ok {
+				time.Sleep(delay.(time.Duration))
+			}
+			if ctx.Err() != nil {
+				return nil, ctx.Err()
+			}
+			return m.Host(name).Dial(ctx, addr)
+		},
 		Routes: &Routes{Life: m.t.Context(), Members: func() []Member { return m.others(name) }, CloseIdle: func(Advert) {}},
 	}
 	for _, port := range []string{":80", ":81"} {
@@ -152,6 +162,29 @@ func TestPausedReplicaKeepsItsConnections(t *testing.T) {
 		})
 	}
 }
+
+func TestBusyReplicaKeepsItsConnections(t *testing.T) {
+	for name, delays := range map[string]struct{ relayed, response time.Duration }{
+		"relays are slow too": {2 * time.Second, time.Minute},
+		"responses arrive":    {0, 5 * time.Second},
+	} {
+		inMesh(t, func(t *testing.T, m *mesh) {
+			conn, _ := m.connect("b:80")
+			m.delayDialsToB("a", HandshakeTimeout+time.Millisecond)
+			m.delayDialsToB("c", delays.relayed)
+			m.delayDialsToB("d", delays.relayed)
+			for range 12 {
+				_, _ = io.WriteString(conn, "ping")
+				time.Sleep(delays.response)
+				if _, err := readWhileMatching(conn, "ping"); err != nil || len(m.locals["a"].Routes.Detours()) > 0 {
+					t.Fatalf("%s: the route has changed (%v)", name, err)
+				}
+			}
+		})
+	}
+}
+
+func (m *mesh) delayDialsToB(from string, delay time.Duration) { m.delays.Store(from+" b:80", delay) }
 
 func TestRelayConnectsOnlyMembersToReplicas(t *testing.T) {
 	inMesh(t, func(t *testing.T, m *mesh) {

@@ -98,6 +98,9 @@ func (t *Table) addReports(s *Status) {
 	index := make(map[load.Problem]int)
 	for _, one := range seen {
 		about := load.Problem{Kind: one.Kind, Tenant: one.Tenant}
+		if one.Kind == load.Link {
+			about.Cause = one.Cause // it names the other end
+		}
 		if _, ok := index[about]; !ok {
 			index[about] = len(s.Problems)
 			s.Problems = append(s.Problems, Problem{Kind: one.Kind, Tenant: one.Tenant, Cause: one.Cause})
