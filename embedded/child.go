@@ -89,7 +89,7 @@ func (c *Child) Open(ctx context.Context) (*Replica, error) {
 		return Open(ctx, c.cfg)
 	}
 	if c.site.missedFlags() {
-		log.Warn("the node ignores flags that are parsed after embedded.Main; use embedded.MainWith", "dir", c.cfg.Node.Dir, "listen", c.cfg.Node.Listen)
+		log.Warn("the node ignores flags that are parsed after embedded.Main; if config reads one, use embedded.MainWith", "dir", c.cfg.Node.Dir, "listen", c.cfg.Node.Listen)
 	}
 	wait := c.cfg.Holder.TTL
 	if c.cfg.Voters != nil {

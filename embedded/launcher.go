@@ -55,11 +55,37 @@ func encodeSettings[S any](settings S) ([]byte, error) {
 	if err == nil {
 		err = json.Unmarshal(encoded, &decoded)
 	}
-	if err != nil || !reflect.DeepEqual(settings, decoded) {
-		return nil, &tenure.InvalidError{Field: "settings", Value: fmt.Sprintf("of type %T", settings),
-			Bound: "a value that encoding/json preserves, such as a struct of exported strings, numbers and slices"}
+	lost := "settings"
+	if err == nil {
+		lost = difference("settings", reflect.ValueOf(&settings).Elem(), reflect.ValueOf(&decoded).Elem())
+	}
+	if lost != "" {
+		return nil, &tenure.InvalidError{Field: lost, Value: fmt.Sprintf("in a %T", settings),
+			Bound: "a value that encoding/json preserves, such as an exported string, number or slice"}
 	}
 	return encoded, nil
+}
+
+// difference returns the name of the first field that decoding has changed, or "". An empty
+// slice or map counts as nil.
+func difference(name string, sent, decoded reflect.Value) string {
+	switch kind := sent.Kind(); {
+	case !sent.CanInterface():
+		if sent.IsZero() {
+			return ""
+		}
+	case reflect.DeepEqual(sent.Interface(), decoded.Interface()):
+		return ""
+	case (kind == reflect.Slice || kind == reflect.Map) && sent.Len() == 0:
+		return ""
+	case kind == reflect.Struct:
+		var first string
+		for i := range sent.NumField() {
+			first = cmp.Or(first, difference(name+"."+sent.Type().Field(i).Name, sent.Field(i), decoded.Field(i)))
+		}
+		return first
+	}
+	return name
 }
 
 // plainFields describes the fields of cfg that the node uses, in a form that two processes

@@ -65,10 +65,13 @@ func TestLauncherRefusesAConfigThatDiffersInTheChild(t *testing.T) {
 }
 
 func TestLauncherRefusesSettingsThatJSONLoses(t *testing.T) {
-	type settings struct{ dir string }
+	type settings struct {
+		Seeds []string `json:",omitempty"`
+		dir   string
+	}
 	lossy := MainWith(func(s settings) (Config, error) { return configOf(freePeers(t, 1), 0, s.dir, 0), nil })
-	_, err := lossy.Open(within(t), settings{t.TempDir()})
-	if !errors.Is(err, tenure.ErrInvalid) || !strings.Contains(err.Error(), "exported") {
+	_, err := lossy.Open(within(t), settings{[]string{}, t.TempDir()})
+	if !errors.Is(err, tenure.ErrInvalid) || !strings.Contains(err.Error(), "settings.dir") {
 		t.Errorf("Open returned %v", err)
 	}
 }
