@@ -36,6 +36,12 @@ groups:
         annotations:
           summary: "No replica reaches a leader, so leases cannot be granted or renewed"
           todo: "'tenure status' gives the command that creates or recovers the cluster. See docs/guides/scaling.md."
+      - alert: TenureTwoClusters
+        expr: tenure_seats_rival == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} found another cluster with its name, so keys can have two owners"
+          todo: "Its status names the address. Stop the replicas of one cluster, and empty their directories."
       - alert: TenureSeatsVacant
         expr: max by (job) (tenure_seats_held) < min by (job) (tenure_seats)
         for: 5m

@@ -34,6 +34,7 @@ tenure_disk_write_seconds_sum 1
 tenure_disk_write_seconds_count 1000
 tenure_disk_stalled 0
 tenure_seats 3
+tenure_seats_rival 0
 tenure_seats_held 3
 tenure_seats_connected 1
 tenure_seats_concentrated 0
@@ -73,6 +74,7 @@ var troubles = map[string]string{
 	"TenureNoLeader":           "tenure_has_leader 0",
 	"TenureNoNodeMayFail":      "tenure_voters_reachable 2",
 	"TenureUnsettled":          "tenure_term %d", // rises
+	"TenureTwoClusters":        "tenure_seats_rival 1",
 	"TenureVotersLost":         "tenure_seats_connected 0",
 	"TenureSeatsVacant":        "tenure_seats_held 2",
 	"TenureVotersConcentrated": "tenure_seats_concentrated 1",

@@ -85,7 +85,7 @@ func (c *Config) resolveAlone() error {
 	if !seats.OnLoopback(c.Node.Listen, c.Node.Peers[0].Addr) {
 		return &tenure.InvalidError{Field: "voters.seeds", Value: "none", Bound: "at least one HOST:PORT for a replica beyond loopback"}
 	}
-	if seats.Used(c.Node.Dir) {
+	if launch.HadSeats(c.Node.Dir) {
 		return &tenure.InvalidError{Field: "voters.seeds", Value: "none", Bound: fmt.Sprintf("at least one HOST:PORT, because %s belongs to a cluster with seeds", c.Node.Dir)}
 	}
 	return nil

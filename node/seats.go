@@ -1,6 +1,7 @@
 package node
 
 import (
+	"context"
 	"strconv"
 	"time"
 
@@ -9,6 +10,7 @@ import (
 	"example.com/tenure/internal/bootstrap"
 	"example.com/tenure/internal/httpapi"
 	"example.com/tenure/internal/outcome"
+	"example.com/tenure/internal/wire"
 )
 
 // With voter seats, a node takes no step of its own toward a cluster. It stays empty until
@@ -21,6 +23,15 @@ func (m *membership) createAlone() error {
 		ID: newToken(), LargestTTL: m.cfg.LargestTTL, EpochBase: epochBase(time.Now()), Version: fsm.NewestVersion(),
 		Members: []bootstrap.Member{self},
 	})
+}
+
+// reach identifies the node at a spare's address, and keeps no connection to it.
+func (m *membership) reach(ctx context.Context, addr string) (*wire.Identity, error) {
+	who, err := m.lookAt(ctx, addr)
+	if err == nil && who.ClusterID == "" {
+		m.conns.Drop(addr)
+	}
+	return who, err
 }
 
 // Ready is the keeper's readiness if there is one, because a spare's node is never ready.

@@ -167,6 +167,8 @@ func (n *Node) servePeer(req *wire.Request) {
 			err := n.membership.learnMoves(ask.KnownMoves)
 			return n.membership.introduction(), err
 		})
+	case wire.OpReach:
+		serve(n, req, func(ctx context.Context, addr string) (any, error) { return n.membership.reach(ctx, addr) })
 	case wire.OpPromise:
 		serve(n, req, func(_ context.Context, ask wire.Attempt) (any, error) { return n.membership.promise(&ask) })
 	case wire.OpBootstrap:

@@ -151,6 +151,7 @@ func (o Options) resolve(name string) (Options, error) {
 		o.resolveAddresses,
 		o.resolveDirectories,
 		o.checkAlone,
+		o.checkRenamed,
 	} {
 		if err := step(); err != nil {
 			return o, err

@@ -9,7 +9,9 @@ import (
 	"strings"
 
 	"example.com/tenure/internal/input"
+	"example.com/tenure/internal/launch"
 	"example.com/tenure/internal/seats"
+	"example.com/tenure/node"
 )
 
 // hasSeats reports whether the replicas choose their voters.
@@ -94,9 +96,28 @@ func (o *Options) checkAlone() error {
 		return invalid("--seeds", "", "at least one HOST:PORT for a replica with --voters beyond loopback")
 	}
 	for _, id := range o.storedIDs() {
-		if dir := o.nodeDirOf(id); seats.Used(dir) {
+		if dir := o.nodeDirOf(id); launch.HadSeats(dir) {
 			return invalid("--seeds", "", fmt.Sprintf("at least one HOST:PORT, because %s belongs to a cluster with seeds", dir))
 		}
 	}
 	return nil
+}
+
+// checkRenamed keeps a replica with a new ID from ignoring the node on its disk. Replicas on
+// one host may share a data directory, so a node that is running belongs to another one.
+func (o *Options) checkRenamed() error {
+	stored := o.storedIDs()
+	if len(stored) != 1 || stored[0] == o.ID {
+		return nil
+	}
+	dir := o.nodeDirOf(stored[0])
+	if !seats.HasNode(dir) || !o.hasSeats() && !launch.HadSeats(dir) {
+		return nil
+	}
+	unused, err := node.DiskStorage(dir).Open()
+	if err != nil {
+		return nil // its process has the lock
+	}
+	_ = unused.Close() // nothing was stored
+	return invalid("--id", o.ID, fmt.Sprintf("%s, whose node is in %s: use that ID, or another --data", stored[0], dir))
 }

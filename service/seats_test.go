@@ -47,16 +47,21 @@ func TestSeatOptions(t *testing.T) {
 	if err := os.MkdirAll("used/node-former/seats.json", 0o700); err != nil {
 		t.Fatal(err)
 	}
+	stores, err := node.DiskStorage("used/node-former").Open()
+	must(t, err)
+	must(t, stores.Close())
 	if o, _ := parseAndResolve(t, container+" --data used"); o.ID != "former" {
 		t.Errorf("a used directory got the ID %s", o.ID)
 	}
 	for line, want := range map[string]string{
-		"--seeds peers:7400":                         "loopback address without TLS",
-		"--seeds localhost":                          "HOST:PORT",
-		"--seeds 127.0.0.1:1 --voters 4":             "3 or 5",
-		"--seeds 127.0.0.1:1 --peers r1=127.0.0.1:1": "cannot be combined",
-		"--voters 3 --http :1 --" + insecureFlag:     "--seeds",
-		"--data used":                                "belongs to a cluster with seeds",
+		"--seeds peers:7400":                                "loopback address without TLS",
+		"--seeds localhost":                                 "HOST:PORT",
+		"--seeds 127.0.0.1:1 --voters 4":                    "3 or 5",
+		"--seeds 127.0.0.1:1 --peers r1=127.0.0.1:1":        "cannot be combined",
+		"--voters 3 --http :1 --" + insecureFlag:            "--seeds",
+		"--data used --id new --seeds 127.0.0.1:1":          "former, whose node",
+		"--data used --peers r1=127.0.0.1:1,r2=127.0.0.1:2": "former, whose node",
+		"--data used": "belongs to a cluster with seeds",
 	} {
 		if _, err := parseAndResolve(t, line); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %q", line, err, want)

@@ -5,6 +5,8 @@ package launch
 import (
 	"context"
 	"net"
+	"os"
+	"path/filepath"
 	"slices"
 	"time"
 
@@ -40,6 +42,7 @@ var (
 // Open opens a node with fixed peers, and logs what is valid in cfg but may be a mistake.
 // The logger must not be nil, and must not block.
 func (t Terms) Open(ctx context.Context, cfg node.Config) (*node.Node, error) {
+	cfg.ManualBootstrap = cfg.ManualBootstrap || HadSeats(cfg.Dir) // a former spare's node is empty, but its cluster exists
 	n, err := node.Open(ctx, cfg)
 	if err != nil {
 		return nil, err
@@ -51,6 +54,15 @@ func (t Terms) Open(ctx context.Context, cfg node.Config) (*node.Node, error) {
 	}
 	go t.watch(n, cfg)
 	return n, nil
+}
+
+// SeatsFile is the file in which a replica with seeds records its cluster.
+const SeatsFile = "seats.json"
+
+// HadSeats reports whether a data directory has belonged to a cluster with voter seats.
+func HadSeats(dir string) bool {
+	_, err := os.Lstat(filepath.Join(dir, SeatsFile))
+	return dir != "" && err == nil
 }
 
 func usesTCP(cfg node.Config) bool { return cfg.Network == nil || cfg.Network == node.TCP() }

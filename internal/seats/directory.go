@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"example.com/tenure/internal/httpapi"
+	"example.com/tenure/internal/launch"
 	"example.com/tenure/internal/osfile"
 )
 
@@ -20,7 +21,7 @@ type directory string
 
 // What seats add to a data directory.
 const (
-	lineageFile      = "seats.json"
+	lineageFile      = launch.SeatsFile
 	replacementFile  = "replacing"
 	discarded        = "discarded"
 	recovering       = "recovering"
@@ -38,14 +39,9 @@ func (d directory) path(names ...string) string {
 	return filepath.Join(string(d), filepath.Join(names...))
 }
 
-func (d directory) hasNode() bool {
-	_, err := os.Lstat(d.path("votes.db"))
-	return err == nil
-}
-
-// Used reports whether a replica with seeds has joined a cluster from the directory.
-func Used(dir string) bool {
-	_, err := os.Lstat(directory(dir).path(lineageFile))
+// HasNode reports whether a node has been opened in a data directory.
+func HasNode(dir string) bool {
+	_, err := os.Lstat(directory(dir).path("votes.db"))
 	return err == nil
 }
 

@@ -183,15 +183,20 @@ func TestFlappingReplicasStopReplacingEachOther(t *testing.T) {
 	})
 }
 
-func TestUnreachableReplicaGivesUpItsSeat(t *testing.T) {
+func TestUnreachableReplicaIsNotReady(t *testing.T) {
 	simulate(t, func(l *lab) {
-		l.create(2)
+		l.create(3)
 		cfg := l.config()
 		cfg.Node.Advertise = "nowhere:1"
 		unreachable := l.start(cfg)
+		time.Sleep(5 * time.Second)
+		l.refused(unreachable.Ready(), "no voter has reached this replica at nowhere:1")
+
+		unreachable.reached.Store(true) // as if the fault had begun later
+		l.kill(l.voters()[1])
 		l.until(10*time.Second, "a seat", unreachable.seated.Load)
 		l.add(1)
-		l.settle(15 * time.Second)
+		l.settle(20 * time.Second)
 	})
 }
 

@@ -10,6 +10,9 @@ import (
 	"example.com/tenure/internal/outcome"
 )
 
+// storeTimeout limits the reading of a store, so that grants resume within a minute of a recovery.
+const storeTimeout = 15 * time.Second
+
 var errRival = refuse("another replica is running an init or a recovery: wait for it, and repeat the command if it fails")
 
 // operate runs an init or a recovery. The replica announces that in its status before it
@@ -30,6 +33,9 @@ func (k *Keeper) operate(ctx context.Context, f func(survey) error) error {
 	}
 	if slices.ContainsFunc(found.replicas, func(s httpapi.Status) bool { return s.Seats.Operating }) {
 		return errRival
+	}
+	if found.blind() && k.Lineage().ClusterID == "" {
+		return refuse("a cluster may run at the seeds, which do not resolve: %v", found.lookupErr)
 	}
 	return f(found)
 }
@@ -92,5 +98,7 @@ func (k *Keeper) storedEpoch(ctx context.Context) (uint64, error) {
 	if k.cfg.StoredEpoch == nil {
 		return 0, nil
 	}
+	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
+	defer cancel()
 	return k.cfg.StoredEpoch(ctx)
 }

@@ -66,6 +66,7 @@ type Keeper struct {
 	vacated     atomic.Bool // the replica is leaving, and neither has a seat nor is taking one
 	standing    atomic.Int32
 	mayBeListed atomic.Bool // the cluster may list the node, although the node is empty
+	reached     atomic.Bool // a voter has connected to the advertised address
 	settled     atomic.Bool // the replica has been ready
 	leaving     atomic.Pointer[time.Time]
 	closing     atomic.Bool
@@ -129,11 +130,9 @@ func (k *Keeper) resume(ctx context.Context) (err error) {
 		return err
 	}
 	k.known.Lineage = k.saved
-	if k.dir.hasNode() {
+	if HasNode(k.cfg.Node.Dir) {
 		k.mayBeListed.Store(true)
-		if err := k.checkRival(k.survey(ctx, everyone)); err != nil {
-			return err
-		}
+		k.survey(ctx, everyone)
 	}
 	return k.openOrReplace(ctx)
 }
@@ -156,7 +155,11 @@ func (k *Keeper) openNode(ctx context.Context) error {
 		return err
 	}
 	own := k.ownStatus()
-	if err := k.checkSuperseded(own.ClusterID); err != nil {
+	err = k.checkSuperseded(own.ClusterID)
+	if err == nil && k.node.Load() == nil { // the replica is starting, and the node has had no time for an election
+		err = k.checkRival(cmp.Or(own.ClusterID, k.Lineage().ClusterID), own.Predecessors)
+	}
+	if err != nil {
 		return errors.Join(err, n.Close())
 	}
 	k.adopt(own)
@@ -271,7 +274,7 @@ func (k *Keeper) AwaitHandOver(ctx context.Context) error {
 		case k.othersRun(ctx):
 			checkAt = time.Now().Add(searchInterval)
 		default:
-			k.log.Info("no replica can take this vote, so the node remains a member; keep its directory", "dir", string(k.dir))
+			k.log.Warn("no replica can take this vote, so the node remains a member; keep its directory", "dir", string(k.dir))
 			return nil
 		}
 	}
@@ -291,7 +294,7 @@ func (k *Keeper) involved() bool {
 func (k *Keeper) othersRun(ctx context.Context) bool {
 	found := k.survey(ctx, everyone)
 	cluster := k.Lineage().ClusterID
-	return len(found.unidentified) > 0 || slices.ContainsFunc(found.replicas, func(s httpapi.Status) bool {
+	return found.blind() || len(found.unidentified) > 0 || slices.ContainsFunc(found.replicas, func(s httpapi.Status) bool {
 		return s.Seats.ClusterID == cluster && !s.Seats.Closing
 	})
 }

@@ -3,7 +3,6 @@ package seats
 import (
 	"context"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"time"
 
@@ -20,6 +19,9 @@ type knowledge struct {
 	seated   []string // the addresses of the seats' holders
 	seeds    []string // resolved
 	surveyed survey
+
+	rivalAddr string
+	rivalSeen time.Time
 }
 
 func largestTTL(l httpapi.Lineage) time.Duration {
@@ -67,6 +69,10 @@ func (k *Keeper) learn(s httpapi.Status) {
 		if known.ClusterID == "" && s.Leader != "" || slices.Contains(s.Seats.Predecessors, known.ClusterID) {
 			known.Lineage = s.Seats.Lineage
 			known.members = s.Seats.Voters
+		}
+		if s.Leader != "" && s.Seats.ClusterID != known.ClusterID && !slices.Contains(known.Predecessors, s.ClusterID) {
+			known.rivalAddr = s.Addr
+			known.rivalSeen = time.Now()
 		}
 	}
 	if s.ClusterID == "" || s.ClusterID != known.ClusterID {
@@ -160,80 +166,32 @@ func (k *Keeper) follow(context.Context) {
 
 // checkRival refuses to start beside an unrelated cluster with the same name, unless the
 // replica's own cluster works too.
-func (k *Keeper) checkRival(found survey) error {
-	own := k.Lineage()
+func (k *Keeper) checkRival(cluster string, predecessors []string) error {
+	k.mu.Lock()
+	defer k.mu.Unlock()
 	var rival error
-	for _, s := range found.replicas {
+	for _, s := range k.known.surveyed.replicas {
 		switch {
-		case s.Leader == "" || slices.Contains(own.Predecessors, s.ClusterID):
-		case s.ClusterID == own.ClusterID:
+		case s.Leader == "" || slices.Contains(slices.Concat(predecessors, k.known.Predecessors), s.ClusterID):
+		case s.ClusterID == cluster:
 			return nil
 		default:
 			rival = fmt.Errorf("%s belongs to cluster %s, but cluster %s runs under the name %q at %s: only one may run, so empty the directory to join that one",
-				k.dir, own.ClusterID, s.ClusterID, k.cfg.Name, s.Addr)
+				k.dir, cluster, s.ClusterID, k.cfg.Name, s.Addr)
 		}
 	}
 	return rival
 }
 
-const (
-	// searchSample is how many seeds a spare asks per searchInterval, so that a large fleet
-	// without a leader does not overload itself.
-	searchSample   = 8
-	searchInterval = time.Second
-	// A leader asks patrolSample seeds per patrolInterval whether a recovery has superseded it.
-	patrolSample   = searchSample
-	patrolInterval = 5 * time.Second
-	// refreshInterval is how often a spare reads the highest epoch.
-	refreshInterval = 30 * time.Second
+// rivalMemory is how long a replica reports a rival, which not every sample of the seeds shows.
+const rivalMemory = 2 * time.Minute
 
-	// complainAfter is how long a replica is without a cluster before it logs what to do.
-	complainAfter    = 10 * time.Second
-	reminderInterval = time.Minute
-)
-
-// A finder keeps the knowledge current where the seats do not.
-type finder struct {
-	*Keeper
-	asked      time.Time
-	complainAt time.Time
-}
-
-func (f *finder) step(ctx context.Context) {
-	_, connected := f.bench()
-	f.complain(connected)
-	elapsed := time.Since(f.asked)
-	if elapsed < searchInterval {
-		return
+// rival describes another working cluster with the same name, or returns "".
+func (k *Keeper) rival() string {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if time.Since(k.known.rivalSeen) > rivalMemory {
+		return ""
 	}
-	f.mu.Lock()
-	changing := !slices.Equal(f.known.members, f.known.seated)
-	f.mu.Unlock()
-	voters := f.voters()
-	spare := standing(f.standing.Load()) == outside || f.Err() != nil
-	switch {
-	case !connected && !spare:
-		f.survey(ctx, everyone)
-	case !connected || len(voters) == 0:
-		f.survey(ctx, searchSample)
-	case spare && (changing || elapsed >= refreshInterval):
-		_, _ = f.statusAt(ctx, voters[rand.IntN(len(voters))]) // a later step asks another one
-	case !spare && elapsed >= patrolInterval:
-		if f.node.Load().Status().Role == tenure.RoleLeader {
-			f.survey(ctx, patrolSample)
-		}
-	default:
-		return
-	}
-	f.asked = time.Now()
-}
-
-func (f *finder) complain(connected bool) {
-	switch {
-	case connected || f.complainAt.IsZero():
-		f.complainAt = time.Now().Add(complainAfter)
-	case time.Now().After(f.complainAt):
-		f.complainAt = time.Now().Add(reminderInterval)
-		f.log.Warn("this replica has no cluster with a leader", "advice", f.advice())
-	}
+	return fmt.Sprintf("another cluster runs under the name %q at %s, so keys can have two owners; stop the replicas of one, and empty their directories", k.cfg.Name, k.known.rivalAddr)
 }

@@ -99,8 +99,11 @@ func (k *Keeper) recover(ctx context.Context, req httpapi.RecoverRequest) (resul
 		}
 		if !survived && req.EpochAbove == 0 {
 			epoch, err := k.storedEpoch(ctx)
+			if err != nil && plan.old.HighestEpoch == 0 {
+				return fmt.Errorf("pass --epoch-above with the store's highest epoch, or with 1 if this host's clock is right: %w", err)
+			}
 			if err != nil {
-				return fmt.Errorf("read the store's highest epoch, which --epoch-above can replace: %w", err)
+				k.log.Warn("recovering with the epochs that the replicas know, because the store is too large or unavailable", "error", err)
 			}
 			raise(&plan.old, httpapi.Lineage{HighestEpoch: epoch})
 		}

@@ -3,6 +3,7 @@ package seats
 import (
 	"context"
 	"errors"
+	"net"
 	"os"
 	"sync"
 	"sync/atomic"
@@ -11,6 +12,8 @@ import (
 
 	"example.com/tenure"
 	"example.com/tenure/internal/httpapi"
+	"example.com/tenure/internal/launch"
+	"example.com/tenure/node"
 )
 
 func (l *lab) recover(r *replica, req httpapi.RecoverRequest) (httpapi.RecoverResponse, error) {
@@ -239,4 +242,71 @@ func TestAbandonedRecovery(t *testing.T) {
 		}
 		l.granting(20 * time.Second)
 	})
+}
+
+func TestSecondClusterIsReportedAndDoesNotRestart(t *testing.T) {
+	simulate(t, func(l *lab) {
+		l.create(3)
+		cfg := l.config()
+		blind := cfg
+		blind.Seeds = nil
+		second := l.start(blind)
+		second.stopWork()
+		_, err := second.Init(l.Context())
+		l.must(err)
+		time.Sleep(30 * time.Second)
+		l.refused(errors.New(l.logged()), "two clusters have the same name")
+
+		l.kill(second)
+		l.must(os.Remove(second.dir.path(lineageFile))) // as after a run without seeds
+		_, err = l.open(cfg)
+		l.refused(err, "only one may run")
+	})
+}
+
+func TestRecoveryWithoutTheStore(t *testing.T) {
+	simulate(t, func(l *lab) {
+		l.create(3)
+		cfg := l.config()
+		cfg.StoredEpoch = func(ctx context.Context) (uint64, error) {
+			<-ctx.Done()
+			return 0, ctx.Err()
+		}
+		spare := l.start(cfg)
+		l.ready(spare)
+		l.lose(l.voters()...)
+		began := time.Now()
+		_, err := l.recover(spare, httpapi.RecoverRequest{})
+		l.must(err)
+		l.granting(time.Minute - time.Since(began))
+	})
+}
+
+func TestFormerSpareCreatesNoClusterWithFixedPeers(t *testing.T) {
+	simulate(t, func(l *lab) {
+		l.create(4)
+		spare := l.spares()[0]
+		l.stop(spare)
+		cfg := spare.cfg.Node
+		cfg.Peers = []node.Peer{{ID: cfg.ID, Addr: cfg.Advertise}}
+		n, err := launch.Embedded.Open(l.Context(), cfg)
+		l.must(err)
+		defer n.Close()
+		time.Sleep(10 * time.Second)
+		l.refused(n.Ready(), "bootstrap is manual")
+	})
+}
+
+func TestBlindSurvey(t *testing.T) {
+	for err, want := range map[error]bool{
+		nil:                      false,
+		context.DeadlineExceeded: true,
+		&net.DNSError{Err: "no such host", IsNotFound: true}:              false,
+		&net.DNSError{Err: "server misbehaving", IsTemporary: true}:       true,
+		&net.DNSError{Err: "read: connection refused", IsTemporary: true}: false,
+	} {
+		if got := (survey{lookupErr: err}).blind(); got != want {
+			t.Errorf("%v: got %v", err, got)
+		}
+	}
 }

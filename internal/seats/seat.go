@@ -102,7 +102,7 @@ type sitter struct {
 	stood   standing
 	since   time.Time // of stood, while the replica has a seat and the cluster has a leader
 	lapses  int
-	lapsed  time.Time
+	lapsed  time.Time // or when the replica was last disconnected
 }
 
 func (s *sitter) step(ctx context.Context) {
@@ -131,6 +131,7 @@ func (s *sitter) step(ctx context.Context) {
 func (s *sitter) observe() seating {
 	now := seating{want: s.cfg.Count, standing: standing(s.standing.Load()), leaving: s.leavingFor() > 0, running: time.Since(s.opened)}
 	now.bench, now.connected = s.bench()
+	now.unreached = !s.reached.Load()
 	now.self = occupant{id: s.ID(), addr: s.cfg.Node.Advertise, domain: s.cfg.Domain, largestTTL: largestTTL(s.Lineage())}
 	for i := range now.bench {
 		if s.granted[i].epoch > now.bench[i].epoch {
@@ -154,7 +155,9 @@ func (s *sitter) observe() seating {
 		s.stood = now.standing
 		s.since = time.Now()
 	}
-	if time.Since(s.lapsed) > lapseMemory {
+	if !now.connected {
+		s.lapsed = time.Now()
+	} else if time.Since(s.lapsed) > lapseMemory {
 		s.lapses = 0
 	}
 	now.stuck = time.Since(s.since)

@@ -17,9 +17,10 @@ const (
 	provenAfter = 15 * time.Second
 	steadyAfter = 5 * time.Second
 
-	// A lapse is a seat that a replica has let expire or could not use.
+	// A lapse is a seat that a replica has let expire or could not use. Lapses are forgotten
+	// once the replica has been connected for lapseMemory.
 	maxLapses   = 6
-	lapseMemory = 24 * time.Hour
+	lapseMemory = 10 * time.Minute
 	// After a lapse, a replica waits before it takes an expired seat, four times longer each time.
 	firstPenalty = 2 * time.Second
 	maxPenalty   = 2 * time.Minute
@@ -42,12 +43,13 @@ type seating struct {
 	unchanged [maxCount]time.Duration // for each seat
 	connected bool
 
-	self     occupant
-	standing standing
-	stuck    time.Duration // in that standing, with a seat and a leader
-	running  time.Duration
-	lapses   int
-	leaving  bool
+	self      occupant
+	standing  standing
+	stuck     time.Duration // in that standing, with a seat and a leader
+	running   time.Duration
+	lapses    int
+	leaving   bool
+	unreached bool // no voter has connected to it yet
 }
 
 type move int
@@ -94,7 +96,7 @@ func (s seating) next() (move, int) {
 }
 
 func (s seating) nextWithoutSeat() (move, int) {
-	if s.leaving || !s.connected || s.bench.seats(s.self.id) {
+	if s.leaving || s.unreached || !s.connected || s.bench.seats(s.self.id) {
 		return wait, 0
 	}
 	for i, seat := range s.bench[:s.want] {

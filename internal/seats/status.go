@@ -31,6 +31,8 @@ func (k *Keeper) Ready() error {
 		return refuse("the replica is shutting down")
 	case !connected:
 		return refuse("%s", k.advice())
+	case !k.reached.Load():
+		return k.errUnreached()
 	case k.settled.Load() || votes || b.taken() >= k.cfg.Count && !b.seats(k.ID()):
 		k.settled.Store(true)
 		return nil
@@ -40,6 +42,10 @@ func (k *Keeper) Ready() error {
 		return refuse("a replica at another address has a seat under the ID %s: every replica needs its own ID", k.ID())
 	}
 	return refuse("the replica is becoming a voter")
+}
+
+func (k *Keeper) errUnreached() error {
+	return refuse("no voter has reached this replica at %s yet: check its advertised address and the firewall", k.cfg.Node.Advertise)
 }
 
 func refuse(format string, args ...any) error {
@@ -58,7 +64,7 @@ func (k *Keeper) advice() string {
 	addr := k.cfg.Node.Advertise
 	found := known.surveyed
 	if known.ClusterID != "" {
-		if err := k.checkRival(found); err != nil {
+		if err := k.checkRival(known.ClusterID, nil); err != nil {
 			return err.Error()
 		}
 	}
@@ -94,6 +100,8 @@ func (k *Keeper) Seats() *httpapi.Seats {
 	}
 	switch crowded := b.crowded(); {
 	case !connected:
+	case k.rival() != "":
+		s.Problem = k.rival()
 	case b.taken() < k.cfg.Count:
 		s.Problem = fmt.Sprintf("only %d of %d seats are held; run at least %[2]d replicas", b.taken(), k.cfg.Count)
 	case crowded >= 0:
@@ -114,6 +122,7 @@ func (k *Keeper) WriteMetrics(w io.Writer) error {
 	out.Gauge("tenure_seats_held", "Voter seats that a replica holds.", float64(b.taken()))
 	out.Gauge("tenure_seats_connected", "1 while this voter or spare reaches a leader.", exposition.Flag(connected))
 	out.Gauge("tenure_seats_concentrated", "1 while one failure domain has a majority of the held seats.", exposition.Flag(b.crowded() >= 0))
+	out.Gauge("tenure_seats_rival", "1 while this replica finds another working cluster with the same name.", exposition.Flag(k.rival() != ""))
 	_, err := out.WriteTo(w)
 	if err != nil || standing(k.standing.Load()) == outside {
 		return err

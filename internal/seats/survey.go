@@ -10,6 +10,7 @@ import (
 	"net"
 	"net/http"
 	"slices"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -33,6 +34,17 @@ type survey struct {
 	fixed        []httpapi.Status // nodes without seats
 	unidentified map[string]error // by address: servers that accept a connection, but give no status
 	lookupErr    error
+}
+
+// blind reports whether the name server was silent or failed, so that a seed may have unknown
+// addresses. A missing name is normal before the first replica is ready, and so is a host
+// without a name server.
+func (s survey) blind() bool {
+	var failure *net.DNSError
+	if errors.As(s.lookupErr, &failure) {
+		return failure.IsTimeout || failure.IsTemporary && !strings.HasSuffix(failure.Err, syscall.ECONNREFUSED.Error())
+	}
+	return s.lookupErr != nil
 }
 
 // survey asks the known voters and a sample of the seeds' addresses. It learns from

@@ -35,6 +35,7 @@ const (
 	OpFollow                    // Follow; AppendFollowed
 	OpSilence                   // a server's id in Raft (string); for how long the node has not heard of it (time.Duration)
 	OpPrune                     // tenure.PruneRequest; tenure.PruneResult
+	OpReach                     // an address (string); the Identity of the node there
 )
 
 // FlagForwarded marks a request that a node passes on. It is never passed on
