@@ -39,6 +39,9 @@ type hold struct {
 	keys    []string // of the writes that a relay has recognized
 	files   listing  // the unfinished files at which the way has paused the victim
 	release nemesis.Heal
+	// ruledOut is set if many writes have succeeded under ptrace. That way then does not apply,
+	// and an earlier failure of it was only a slow moment.
+	ruledOut bool
 }
 
 // An inapplicable error is the reason why a way does not apply.
@@ -64,6 +67,9 @@ func (r *holdRecord) add(h hold) {
 	switch {
 	case errors.Is(h.err, errors.ErrUnsupported):
 		r.unsuited = h.err
+		if h.ruledOut {
+			delete(r.failed, inProcess)
+		}
 	case h.err != nil:
 		if !r.succeeded[h.way] {
 			r.failed[h.way] = h.err
@@ -111,6 +117,7 @@ func (m *aimer) noteHolds() {
 // in t.held. The forwarders keep further writes in flight.
 func (t *attempt) pauseMidWrite(ctx context.Context, forwarders []Replica) (resume nemesis.Heal, err error) {
 	var reasons []string
+	var ruledOut bool
 	for _, w := range []way{t.holds.first, (t.holds.first + 1) % inCluster, inCluster} {
 		if w == inProcess {
 			t.held, err = t.holdInProcess(ctx, forwarders)
@@ -121,6 +128,8 @@ func (t *attempt) pauseMidWrite(ctx context.Context, forwarders []Replica) (resu
 			return nil, fmt.Errorf("pause %s: %w", t.victim.Name, err)
 		}
 		t.held.way = w
+		ruledOut = ruledOut || t.held.ruledOut
+		t.held.ruledOut = ruledOut
 		if !errors.Is(t.held.err, errors.ErrUnsupported) {
 			break
 		}

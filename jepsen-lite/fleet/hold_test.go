@@ -25,12 +25,14 @@ func TestHoldRecord(t *testing.T) {
 		want  string // the kind of note
 		says  string
 	}{
-		"a held write":            {holds: []hold{{way: inProcess, certain: true}}},
-		"a failure":               {[]hold{failed}, history.NotAchieved, "too slow"},
-		"a second try":            {holds: []hold{failed, {way: inProcess, certain: true}}},
-		"a failure after success": {[]hold{{way: inProcess, at: []string{"db"}}, failed}, history.Untested, "to db."},
-		"only the lock was held":  {[]hold{{way: inRelay, at: []string{"lock"}}, failed}, history.NotAchieved, "too slow"},
-		"no way applies":          {[]hold{{err: inapplicable("no ptrace")}}, history.Untested, "no ptrace"},
+		"a held write":                {holds: []hold{{way: inProcess, certain: true}}},
+		"a failure":                   {[]hold{failed}, history.NotAchieved, "too slow"},
+		"a second try":                {holds: []hold{failed, {way: inProcess, certain: true}}},
+		"a failure after success":     {[]hold{{way: inProcess, at: []string{"db"}}, failed}, history.Untested, "to db."},
+		"only the lock was held":      {[]hold{{way: inRelay, at: []string{"lock"}}, failed}, history.NotAchieved, "too slow"},
+		"ruled out after a failure":   {[]hold{failed, {err: inapplicable("it appends"), ruledOut: true}}, history.Untested, "it appends"},
+		"slow pauses after a failure": {[]hold{failed, {err: inapplicable("slow pauses")}}, history.NotAchieved, "too slow"},
+		"no way applies":              {[]hold{{err: inapplicable("no ptrace")}}, history.Untested, "no ptrace"},
 	} {
 		m := &aimer{target: newTarget(&Arena{rec: newRecorder()})}
 		for _, h := range c.holds {

@@ -147,6 +147,7 @@ func (t *attempt) holdInProcess(ctx context.Context, forwarders []Replica) (hold
 	traced := !errors.Is(h.err, errors.ErrUnsupported)
 	if traced && h.err != nil && writers.flowsSince(start) {
 		h.err = inapplicable(h.err.Error() + ", although it served writes")
+		h.ruledOut = served >= convincingWrites
 	}
 	if !errors.Is(h.err, errors.ErrUnsupported) {
 		return h, nil
