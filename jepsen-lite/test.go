@@ -111,6 +111,9 @@ type Config struct {
 	// Init creates the cluster of a service that waits for a command such as "tenure init".
 	// It is called for r1 after all replicas have started, until it returns nil.
 	Init func(ctx context.Context, r Replica) error
+	// Ready delays the first request until it has returned nil for each replica. Without it,
+	// the replicas get 5 s after Init to join the cluster.
+	Ready func(ctx context.Context, r Replica) error
 
 	// TTL is the TTL of the service's leases. It determines how long faults last.
 	TTL time.Duration
@@ -390,7 +393,7 @@ func (r *run) do(ctx context.Context) (*report.Report, error) {
 	a, err := fleet.Open(ctx, fleet.Config{
 		Adapter: r.cfg.Fleet, Replicas: r.cfg.Replicas, Ports: r.cfg.Ports, Keys: r.cfg.Keys,
 		Timeout: r.cfg.Timeout, Rate: r.cfg.Rate, Dir: r.dir, Kinds: r.cfg.Faults, Start: r.cfg.Start, Relays: r.cfg.Relays,
-		Model: r.cfg.Model, Delay: r.cfg.Delay, Once: r.cfg.Once, RelayHost: r.cfg.RelayHost, FreshKeys: r.defaultKeys, Init: r.cfg.Init, Logf: r.log,
+		Model: r.cfg.Model, Delay: r.cfg.Delay, Once: r.cfg.Once, RelayHost: r.cfg.RelayHost, FreshKeys: r.defaultKeys, Init: r.cfg.Init, Ready: r.cfg.Ready, Logf: r.log,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("start the fleet: %w", err)

@@ -45,10 +45,10 @@ func parseEndpoint(text, method string) (endpoint, error) {
 
 // An httpClient implements Setup, Write and Read of [jepsenlite.Fleet] from templates.
 type httpClient struct {
-	setup, write, read endpoint
-	headers            []string // "Name: value"
-	ttl, delay         time.Duration
-	refused            []int // the statuses that mean that a request had no effect
+	ready, setup, write, read endpoint
+	headers                   []string // "Name: value"
+	ttl, delay                time.Duration
+	refused                   []int // the statuses that mean that a request had no effect
 
 	// Where responses have these: a path in the JSON body such as .data.id, or for
 	// epoch and owner a header's name.
@@ -78,6 +78,11 @@ func (c *httpClient) addRefused(list string) error {
 		c.refused = append(c.refused, status)
 	}
 	return nil
+}
+
+func (c *httpClient) checkReady(ctx context.Context, r jepsenlite.Replica) error {
+	_, _, err := c.call(ctx, c.ready, r, "", 0)
+	return err
 }
 
 // Setup takes 409 to mean that the key exists.
@@ -132,7 +137,7 @@ func (c *httpClient) call(ctx context.Context, e endpoint, r jepsenlite.Replica,
 	case err != nil:
 	case status/100 != 2:
 		err = fmt.Errorf("%s: %.200s", res.Status, c.conceal(string(bytes.TrimSpace(body))))
-	case e != c.setup:
+	case e == c.write || e == c.read:
 		found, mismatch = c.interpret(e, res.Header, body)
 	}
 	if slices.Contains(c.refused, status) {

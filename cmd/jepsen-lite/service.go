@@ -135,6 +135,11 @@ func parseService(args []string) (*service, error) {
 	flags.Func("refused", "", s.addRefused)
 	flags.StringVar(&s.read.body, "read-body", "", "")
 	flags.StringVar(&s.initCommand, "init", "", "")
+	flags.Func("ready", "", func(text string) (err error) {
+		c.Ready = s.checkReady
+		s.ready, err = parseEndpoint(text, http.MethodGet)
+		return err
+	})
 	flags.StringVar(&s.killCommand, "kill", "", "")
 	flags.StringVar(&s.pauseCommand, "pause", "", "")
 	flags.StringVar(&s.resumeCommand, "resume", "", "")
@@ -205,7 +210,7 @@ func parseService(args []string) (*service, error) {
 		c.Delay = 2 * c.TTL // so that work is still pending after a takeover
 	}
 	s.delay, s.write.body, s.setup.body = c.Delay, *body, *setupBody
-	if s.warnings, err = s.loadSecrets(append([]string{*write, *read, *setup, *body, *setupBody, s.read.body}, s.commands()...)); err != nil {
+	if s.warnings, err = s.loadSecrets(append([]string{*write, *read, *setup, *body, *setupBody, s.read.body, s.ready.url}, s.commands()...)); err != nil {
 		return nil, err
 	}
 	if err := s.setTemplates(*write, *read, *setup); err != nil {
@@ -255,7 +260,7 @@ func (s *service) setTemplates(write, read, setup string) (err error) {
 	}
 	s.write.flag, s.read.flag, s.setup.flag, s.write.body, s.setup.body = "--write", "--read", "--setup", body, setupBody
 	s.read.body = readBody
-	sent := slices.Concat([]string{write, read, setup, body, setupBody, readBody}, s.headers)
+	sent := slices.Concat([]string{write, read, setup, body, setupBody, readBody, s.ready.url}, s.headers)
 	switch used := placeholders(slices.Concat([]string{write, body}, s.headers)...); {
 	case s.write.method == http.MethodGet || s.write.method == http.MethodHead:
 		return fmt.Errorf("--write must not use %s, which HTTP clients repeat", s.write.method)

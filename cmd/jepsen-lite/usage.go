@@ -45,6 +45,7 @@ flags of run with a COMMAND:
   --relay NAME=HOST:PORT  a lock server or store that replicas reach at {relay:NAME}; repeatable
   --relay-host IP  where relays listen, for replicas in containers (default 127.0.0.1)
   --init TEXT      shell command that creates the cluster; it runs for r1 until it succeeds
+  --ready URL      must return 2xx on every replica before the run starts (default wait 5s after --init)
   --kill TEXT      shell command that kills a replica instead of a signal, such as 'docker kill {name}';
                    COMMAND may then exit once it has started the replica
   --pause TEXT, --resume TEXT   shell commands that freeze a replica and let it continue

@@ -45,6 +45,8 @@ type Config struct {
 	// Init creates the cluster. It is called for the first replica after all have started,
 	// until it returns nil.
 	Init func(ctx context.Context, r Replica) error
+	// Ready is then called for each replica until it returns nil.
+	Ready func(ctx context.Context, r Replica) error
 
 	// Logf reports what a long wait is for. It is called concurrently.
 	Logf func(format string, args ...any)
@@ -113,33 +115,13 @@ func (a *Arena) open(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := a.initialize(ctx); err != nil {
+	if err := a.formCluster(ctx); err != nil {
 		return err
 	}
 	if err := a.checkContract(ctx); err != nil {
 		return errors.Join(err, a.checkServers())
 	}
 	return a.explore(ctx)
-}
-
-// initialize repeats [Config.Init], because the replica may not listen yet.
-func (a *Arena) initialize(ctx context.Context) error {
-	if a.cfg.Init == nil {
-		return nil
-	}
-	defer a.waiting("--init or Config.Init to succeed", a.cfg.Start)()
-	ctx, cancel := context.WithTimeout(ctx, a.cfg.Start)
-	defer cancel()
-	for {
-		err := a.cfg.Init(ctx, a.replicas[0])
-		if err == nil {
-			return nil
-		}
-		a.lastFailure.Store(&history.Event{Key: "the cluster", Node: a.replicas[0].Name, Msg: err.Error()})
-		if !nemesis.Sleep(ctx, 4*retryWait) {
-			return fmt.Errorf("create the cluster: %w", err)
-		}
-	}
 }
 
 // Keys returns the keys that clients use. See [Config.FreshKeys].
