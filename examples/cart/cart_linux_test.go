@@ -18,16 +18,16 @@ func TestFirstRunOfTheGuide(t *testing.T) {
 		t.Fatal(err)
 	}
 	bin := t.TempDir()
-	if out, err := exec.Command("go", "build", "-o", bin, ".", "../../cmd/jepsen-lite").CombinedOutput(); err != nil {
+	if out, err := exec.Command("go", "build", "-o", bin, ".", "../../cmd/...").CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
-	faulty := string(regexp.MustCompile(`jepsen-lite run .*\n.* -stale-reads`).Find(guide))
+	faulty := string(regexp.MustCompile(`jepsen-lite run (.*\\\n)+.* -stale-reads`).Find(guide))
 	for command, want := range map[string]string{faulty: "after:  partition of", strings.TrimSuffix(faulty, "-stale-reads"): "verdict: valid"} {
 		t.Run(want, func(t *testing.T) {
 			t.Parallel()
 			cmd := exec.Command("sh", "-c", command)
 			cmd.Dir = t.TempDir()
-			cmd.Env = append(os.Environ(), "PATH="+bin)
+			cmd.Env = append(os.Environ(), "PATH="+bin+":"+os.Getenv("PATH"))
 			out, err := cmd.CombinedOutput()
 			if !strings.Contains(string(out), want) {
 				t.Errorf("%s: %v\n%s", command, err, out)

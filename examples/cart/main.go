@@ -1,18 +1,23 @@
-// Command cart is a replica of a shopping cart service. The replicas embed their own lease
-// cluster, and each cart lives in the memory of the replica that holds its lease.
+// Command cart is a replica of a shopping cart service. The replicas are identical and embed their
+// own lease cluster. Each cart lives in the memory of the replica that holds its lease.
 //
 //	POST /CART/ITEM   adds an item
 //	GET /CART         returns the items, one per line
+//	GET /-/ready      is the readiness probe
 //
-// With -stale-reads it has a bug, which the first run in docs/guides/fault-testing.md finds.
+// Without flags it runs alone. With -seeds, run "tenure init" once. With -stale-reads it has a
+// bug, which the first run in docs/guides/fault-testing.md finds.
 package main
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"log"
 	"net/http"
-	"strings"
+	"os"
+	"os/signal"
+	"syscall"
 	"time"
 
 	"example.com/tenure/durable"
@@ -22,32 +27,54 @@ import (
 )
 
 var (
-	id         = flag.String("id", "r1", "name of this replica in -peers")
 	httpAddr   = flag.String("http", "127.0.0.1:8001", "address for clients")
-	listen     = flag.String("listen", "127.0.0.1:7501", "address for the other replicas")
-	peers      = flag.String("peers", "r1=127.0.0.1:7501", "all replicas, as ID=HOST:PORT,...")
-	data       = flag.String("data", "cart-data", "directory that all replicas share")
+	seeds      = flag.String("seeds", "", "addresses of any replicas, as HOST:PORT,...")
+	listen     = flag.String("listen", "", "address for the other replicas (default from -seeds)")
+	advertise  = flag.String("advertise", "", "address at which they reach -listen, if it differs")
+	data       = flag.String("data", "cart-data/node", "directory of this replica")
+	store      = flag.String("store", "cart-data/store", "directory that all replicas share")
 	staleReads = flag.Bool("stale-reads", false, "the bug: reads do not check the lease")
 )
 
 func main() {
 	flag.Parse()
-	cfg := node.Config{ID: *id, Listen: *listen, Dir: *data + "/node-" + *id}
-	for peer := range strings.SplitSeq(*peers, ",") {
-		name, addr, _ := strings.Cut(peer, "=")
-		cfg.Peers = append(cfg.Peers, node.Peer{ID: name, Addr: addr})
-		if name == *id {
-			cfg.Advertise = addr
-		}
-	}
-	replica, err := embedded.Open(context.Background(), embedded.Config{Node: cfg, Holder: holder.Config{TTL: 2 * time.Second}})
-	if err != nil {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	if err := run(ctx); err != nil {
 		log.Fatal(err)
 	}
-	s := &shop{holder: replica.Holder(), store: durable.New(durable.Dir(*data + "/carts"))}
+}
+
+func run(ctx context.Context) error {
+	replica, err := embedded.Open(ctx, embedded.Config{
+		Voters: &embedded.Voters{Name: "cart", Seeds: []string{*seeds}},
+		Node:   node.Config{Dir: *data, Listen: *listen, Advertise: *advertise},
+		Holder: holder.Config{TTL: 2 * time.Second},
+	})
+	if err != nil {
+		return err
+	}
+	s := &shop{holder: replica.Holder(), store: durable.New(durable.Dir(*store))}
 	http.Handle("POST /{cart}/{item}", s.handle((*cart).add))
 	http.Handle("GET /{cart}", s.handle((*cart).list))
-	go func() { log.Fatal(http.ListenAndServe(*httpAddr, nil)) }()
-	<-replica.Done()
-	log.Fatal(replica.Err())
+	http.HandleFunc("GET /-/ready", func(w http.ResponseWriter, _ *http.Request) {
+		if err := replica.Ready(); err != nil {
+			http.Error(w, err.Error(), http.StatusServiceUnavailable)
+		}
+	})
+	server := &http.Server{Addr: *httpAddr}
+	failed := make(chan error, 1)
+	go func() { failed <- server.ListenAndServe() }()
+	select {
+	case err = <-failed:
+	case <-replica.Done():
+		err = replica.Err()
+	case <-ctx.Done():
+	}
+
+	replica.HandOver() // a spare takes this replica's vote while the requests finish
+	draining, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	defer cancel()
+	err = errors.Join(err, server.Shutdown(draining))
+	return errors.Join(err, replica.Close()) // releases the leases
 }

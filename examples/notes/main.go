@@ -25,11 +25,10 @@ func run(ctx context.Context, args []string) error {
 	// In your own service, omit Bootstrap: it is then manual beyond loopback.
 	options := &service.Options{TTL: 3 * time.Second, Bootstrap: "auto", Data: "notes-data", Schemes: schemes}
 	flags := flag.NewFlagSet("notes", flag.ExitOnError)
-	options.AddFlags(flags)
 	// Ignore TENURE_TLS_*, which an operator's shell may set to the CLI's certificate.
-	options.TLSCert, options.TLSKey, options.TLSCA, options.TLS.NodeName = "", "", "", ""
+	args = append([]string{"--tls-cert=", "--tls-key=", "--tls-ca=", "--tls-node-name="}, args...)
 	idle := flags.Duration("idle", 5*time.Minute, "close a tenant after this long without a request")
-	if err := flags.Parse(args); err != nil {
+	if err := options.Parse(flags, args); err != nil {
 		return err
 	}
 	if flags.NArg() > 0 {
