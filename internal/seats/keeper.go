@@ -187,6 +187,9 @@ func (k *Keeper) reopen(ctx context.Context, cause error) error {
 	if err := k.dir.replace(aside, ""); err != nil {
 		return err
 	}
+	if k.closing.Load() { // a new node takes seconds on a slow disk
+		return node.ErrClosed
+	}
 	return k.openNode(ctx)
 }
 

@@ -10,6 +10,7 @@ import (
 	"encoding/json"
 	"encoding/pem"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -253,10 +254,14 @@ func (f *fleet) verify() {
 	for _, key := range sharedKeys {
 		events := slices.DeleteFunc(f.events(), func(e event) bool { return e.Key != key })
 		stored := make(map[string]bool)
-		_, err := store.Replay(f.Context(), key, durable.Options{Reset: func() error { return nil }, Apply: func(_ uint64, record []byte) error {
-			stored[string(record)] = true
-			return nil
-		}})
+		_, err := store.Replay(f.Context(), key, durable.Options{
+			Reset:   func() error { return nil },
+			Restore: func(io.Reader) error { return nil }, // the logs have no snapshots
+			Apply: func(_ uint64, record []byte) error {
+				stored[string(record)] = true
+				return nil
+			},
+		})
 		f.must(err)
 		f.must(checkKey(events, stored))
 	}
