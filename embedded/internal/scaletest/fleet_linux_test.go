@@ -32,6 +32,7 @@ type fleet struct {
 	template     settings
 	journal, log *os.File
 	started      int
+	killed       map[string]time.Time // under lastwill, which may release their leases before the fence
 	running      []*process
 }
 
@@ -43,7 +44,7 @@ type process struct {
 }
 
 func newFleet(t *testing.T, child bool) *fleet {
-	f := &fleet{T: t, template: settings{Dir: t.TempDir(), Child: child}}
+	f := &fleet{T: t, template: settings{Dir: t.TempDir(), Child: child}, killed: make(map[string]time.Time)}
 	create := func(name string) *os.File {
 		file, err := os.OpenFile(filepath.Join(f.template.Dir, name), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
 		f.must(err)
@@ -226,6 +227,9 @@ func (f *fleet) signal(sig syscall.Signal, processes ...*process) {
 	f.running = f.others(processes...)
 	for _, p := range processes {
 		fmt.Fprintln(f.log, time.Now().Format(time.StampMilli), "TEST:", sig, p.Name)
+		if sig == syscall.SIGKILL && p.Child {
+			f.killed[p.Name] = time.Now()
+		}
 		syscall.Kill(cmp.Or(p.pid, p.cmd.Process.Pid), sig)
 	}
 	for _, p := range processes {
@@ -253,6 +257,11 @@ func (f *fleet) verify() {
 	store := durable.New(durable.Dir(filepath.Join(f.template.Dir, "store")))
 	for _, key := range sharedKeys {
 		events := slices.DeleteFunc(f.events(), func(e event) bool { return e.Key != key })
+		for i, e := range events {
+			if at, ok := f.killed[e.Replica]; ok && at.Before(e.Fence) {
+				events[i].Fence = at
+			}
+		}
 		stored := make(map[string]bool)
 		_, err := store.Replay(f.Context(), key, durable.Options{
 			Reset:   func() error { return nil },
@@ -275,7 +284,7 @@ func checkKey(events []event, stored map[string]bool) error {
 		switch {
 		case e.Kind == "write" && !stored[e.Text]:
 			return fmt.Errorf("an acknowledged write is lost: %+v", e)
-		case e.Epoch == last.Epoch && e.Replica != last.Replica, e.Epoch != last.Epoch && e.At.Before(cmp.Or(last.Fence, last.At)):
+		case e.Epoch == last.Epoch && e.Replica != last.Replica, e.Epoch != last.Epoch && (e.At.Before(last.Fence) || e.At.Before(last.At)):
 			return fmt.Errorf("two owners overlap: %+v and %+v", last, e)
 		}
 		last = e
