@@ -58,6 +58,7 @@ var ErrClosed = local.ErrClosed
 // other replicas can see it, and tenants can open from then on. While the cluster is
 // unavailable, Join waits until ctx is cancelled.
 func Join[T any](ctx context.Context, cfg Config[T]) (*Fleet[T], error) {
+	defaultTransport := cfg.Transport == nil
 	cfg, err := cfg.validate()
 	if err != nil {
 		return nil, err
@@ -87,6 +88,9 @@ func Join[T any](ctx context.Context, cfg Config[T]) (*Fleet[T], error) {
 	f.leaving, f.startLeaving = context.WithCancel(f.life)
 	f.drained, f.markDrained = context.WithCancel(f.life)
 	f.initPeers(ctx)
+	if defaultTransport {
+		f.peers.local.Dialer = &defaultDialer
+	}
 	f.limiter = cfg.newLimiter()
 	f.initMonitor()
 	f.work = &task.Group{Life: f.life, TTL: cfg.TTL, Patience: cfg.Patience}
