@@ -28,6 +28,8 @@ type manyCall struct {
 	run     *dataRun
 	input   func() ([]byte, error) // of an edit; reads standard input once
 
+	selection string // of this call
+
 	mu      sync.Mutex
 	changed []string // the tenants to wake
 }
@@ -78,6 +80,7 @@ func (d *dataCall) withRun(ctx context.Context, f func(m *manyCall, header runHe
 	if m.journal, err = d.readJournal(ctx, m.store); err != nil {
 		return err
 	}
+	m.selection = header.Selection
 	return f(m, header)
 }
 

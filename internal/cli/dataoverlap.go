@@ -27,7 +27,7 @@ func (m *manyCall) overlapping(ctx context.Context, tenants map[string]string) (
 		} else if err != nil {
 			return nil, err
 		}
-		if (len(r.changes) > 0 || r.Undo || r.Again && r.finished) && r.covers(tenants, nil) {
+		if (len(r.changes) > 0 || r.Undo) && r.covers(tenants, nil) {
 			runs = append(runs, r)
 		}
 	}
@@ -35,17 +35,24 @@ func (m *manyCall) overlapping(ctx context.Context, tenants map[string]string) (
 }
 
 // covers reports whether a run has selected one of the tenants, and no later run has taken that
-// tenant over. An edit takes over with --again, and a restore takes over from any other restore.
+// tenant over.
 func (r *dataRun) covers(tenants map[string]string, later []*dataRun) bool {
 	for name := range tenants {
-		takesOver := func(l *dataRun) bool {
-			return l.selects(name) && (l.isEdit() && l.Again || !l.isEdit() && !r.isEdit())
-		}
+		takesOver := func(l *dataRun) bool { return l.selects(name) && l.supersedes(r.runHeader) }
 		if r.selects(name) && !slices.ContainsFunc(later, takesOver) {
 			return true
 		}
 	}
 	return false
+}
+
+// supersedes reports whether a run is meant to take the place of an earlier one. An unrelated edit
+// needs --again too, so that flag alone does not say so.
+func (h runHeader) supersedes(earlier runHeader) bool {
+	if !earlier.isEdit() {
+		return !h.isEdit()
+	}
+	return h.Again && (h.Command == earlier.Command || h.Replaces == earlier.ID)
 }
 
 func (r *dataRun) selects(name string) bool {
@@ -87,24 +94,33 @@ func (m *manyCall) unfinished(ctx context.Context, runs []*dataRun, tenants map[
 // refuseOverlap prints the operator's two choices. again has the flags that select the tenants.
 func (m *manyCall) refuseOverlap(r *dataRun, again string) error {
 	resume := "restore --run " + r.ID + m.repeated
+	advice := ""
 	if r.isEdit() {
-		resume = "edit --run " + r.ID + m.repeated + m.quotedCommand()
+		command := " -- ITS_COMMAND" // this one may not be meant for that run's other tenants
+		if r.Selection == m.selection {
+			command = m.quotedCommand()
+		}
+		resume = "edit --run " + r.ID + m.repeated + command
+		advice = fmt.Sprintf("\nwith --run, the command replaces that of the run, which has %s; give any standard input again", tenantCount(len(r.tenants)))
 	}
 	again = m.action + again + " --again" + m.repeated + m.quotedCommand()
 	return m.usage("nothing was changed: run %s is unfinished, has selected some of these tenants, and may not be the same work\n"+
 		"to change only the tenants that it has not handled, run: tenure data %s\n"+
-		"to start again, also with the tenants that it has changed, run: tenure data %s", r.ID, resume, again)
+		"to start again, also with the tenants that it has changed, run: tenure data %s%s", r.ID, resume, again, advice)
 }
 
 // repeatsAgain reports whether the unfinished run had the same arguments with --again. That flag
 // is then no decision about it, because such a command can fail and be repeated too.
 func (m *manyCall) repeatsAgain(open, next *dataRun) bool {
-	return open != nil && open.Again && open.repeats(next.runHeader) && open.ID != strings.TrimSpace(*m.runID)
+	if open == nil || !open.Again || open.ID == strings.TrimSpace(*m.runID) {
+		return false
+	}
+	return open.repeats(next.runHeader) || m.relative && open.Selection == next.Selection
 }
 
 // restart returns the flags with which --again overrides an unfinished run.
 func (m *manyCall) restart(open, next *dataRun) string {
-	if m.repeatsAgain(open, next) {
+	if m.repeatsAgain(open, next) || open.isEdit() && open.Selection == next.Selection {
 		return " --run " + open.ID
 	}
 	return m.selected
@@ -188,7 +204,7 @@ func (m *manyCall) chooseEdit(ctx context.Context, h runHeader) (*dataRun, error
 
 // requestedEdit returns the run of --run, or a new one for the selected tenants.
 func (m *manyCall) requestedEdit(ctx context.Context, h runHeader) (*dataRun, error) {
-	fresh := runHeader{Began: time.Now(), Selection: h.Selection, Again: *m.again, Command: digest(m.command), Sources: digest(m.commandSources())}
+	fresh := runHeader{Began: time.Now(), Selection: h.Selection, Again: *m.again, Replaces: h.ID, Command: digest(m.command), Sources: digest(m.commandSources())}
 	if !m.given("run") {
 		return m.newRun(ctx, fresh)
 	}
@@ -237,7 +253,7 @@ func (m *manyCall) checkContinuation(r *dataRun, runs []*dataRun) error {
 		if r.finished || later.Number <= r.Number || !later.isEdit() || m.journal.isUndone(later.ID) {
 			continue
 		}
-		if later.Command == digest(m.command) && later.Sources == digest(m.commandSources()) && slices.Equal(later.inputs, r.inputs) {
+		if later.Command == digest(m.command) && slices.Equal(later.inputs, r.inputs) {
 			return m.usage("nothing was changed: run %s has since edited tenants of run %s with this command; select the remaining ones with --tenants and --again", later.ID, r.ID)
 		}
 		m.warn(fmt.Sprintf("run %s has since edited tenants of run %s, which does not skip them", later.ID, r.ID))
@@ -252,6 +268,9 @@ func (d *dataCall) checkSingleEdit(ctx context.Context, store *durable.Store, ke
 	m.journal, err = d.readJournal(ctx, store)
 	if err != nil {
 		return err
+	}
+	if _, used := m.journal.latest(func(h runHeader) bool { return h.Command == digest(d.command) }); !used {
+		return nil // loading the runs takes a request for each tenant that they have changed
 	}
 	tenants := map[string]string{key: ""}
 	runs, err := m.overlapping(ctx, tenants)

@@ -143,3 +143,23 @@ func TestARestoreDoesNotStartAgainTwice(t *testing.T) {
 	s.data(0, `restored 1 tenant;`, suggested(notes, "has changed")...)
 	s.has("ann", "good")
 }
+
+func TestUnrelatedWorkLeavesAnEditUnfinished(t *testing.T) {
+	s := newDatabaseShop(t, "ann", "bob")
+	s.data(1, `1 failed`, "edit", "--all", "--", "sh", "-c", failsForBob)
+	s.data(2, `--run \w+ -- ITS_COMMAND`, "edit", "--tenants", s.save("list", "bob"), "--", "true")
+	s.data(0, `edited 2`, "edit", "--all", "--again", "--", "sh", "-c", increment)
+	corrected := []string{"edit", "--all", "--", "sh", s.save("fix", increment)}
+	_, notes := s.data(2, `is unfinished`, corrected...)
+	s.data(0, `edited 2`, suggested(notes, "has changed")...)
+	s.data(0, `2 unchanged`, "edit", "--all", "--", "true")
+}
+
+func TestACommandThatFindsItsOwnScriptIsOtherWork(t *testing.T) {
+	for command, same := range map[string]bool{"make repair": false, "python3 -m fix": false, "node fix": false, "sqlite3 SELECT testdata": true} {
+		d := &dataCall{call: new(call), command: strings.Fields(command)}
+		if slices.Equal(d.commandSources(), d.commandSources()) != same {
+			t.Errorf("%s: want the same work: %t", command, same)
+		}
+	}
+}

@@ -36,8 +36,9 @@ type runHeader struct {
 	Undoes string `json:"undoes,omitempty"` // empty if the restore has no record
 	Whole  bool   `json:"whole,omitempty"`  // also undo what that run reported as restored earlier
 
-	Command string `json:"command,omitempty"` // a digest of an edit's command
-	Sources string `json:"sources,omitempty"` // a digest of the files and variables that it names
+	Command  string `json:"command,omitempty"`  // a digest of an edit's command
+	Sources  string `json:"sources,omitempty"`  // a digest of the files and variables that it names
+	Replaces string `json:"replaces,omitempty"` // the run of --run with --again
 }
 
 const selectAll = "all"

@@ -48,8 +48,21 @@ func (d *dataCall) sourcesOf(texts ...string) []string {
 }
 
 func (d *dataCall) commandSources() []string {
+	if !namesItsScript(d.command) {
+		return []string{rand.Text()}
+	}
 	program, _ := osexec.LookPath(d.command[0]) // checkCommand has found it
 	return d.sourcesOf(slices.Concat([]string{program}, d.command[1:])...)
+}
+
+// namesItsScript is false for a command that finds its script itself, as make and "python3 -m" do.
+func namesItsScript(command []string) bool {
+	isFile := func(path string) bool {
+		info, err := os.Stat(path)
+		return err == nil && info.Mode().IsRegular()
+	}
+	known := slices.Contains([]string{"sqlite3", "sh", "bash"}, filepath.Base(command[0]))
+	return known || strings.HasPrefix(command[0], "./") || slices.ContainsFunc(command[1:], isFile)
 }
 
 func (d *dataCall) inputDigest(text []byte) string {
@@ -69,6 +82,7 @@ func (s *sourceScan) scan(text, file string) {
 		if strings.Trim(path, "*/?") == "" { // an operator or a comment of SQL
 			continue
 		}
+		s.incomplete = s.incomplete || word == "cd"
 		s.addFiles(path)
 		if file != "" {
 			sibling := filepath.Join(filepath.Dir(file), path)
@@ -99,7 +113,7 @@ func (s *sourceScan) addFiles(pattern string) {
 		if err != nil || strings.HasPrefix(path, "/dev/std") {
 			continue
 		}
-		if info.IsDir() || info.Mode()&os.ModeNamedPipe != 0 { // as in "go run ./fix", or a process substitution
+		if info.IsDir() && strings.ContainsAny(path, "./") || info.Mode()&os.ModeNamedPipe != 0 { // as in "go run ./fix", or a process substitution
 			s.incomplete = true
 		}
 		if !info.Mode().IsRegular() || info.Size() == 0 {
