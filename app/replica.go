@@ -85,7 +85,7 @@ func (a *App) Run(ctx context.Context, options *service.Options, handler http.Ha
 	if err == nil {
 		err = rehearsal.Rehearsal{
 			Fleet: a.name, Cluster: s.Cluster(), Store: r.store, Dir: filepath.Join(o.Data, "rehearsal-"+o.ID), Log: r.log,
-			Migrate: schema.migrateCopy,
+			Release: fmt.Sprintf("%t %q", schema.strict, schema.migrations), Migrate: schema.migrateCopy,
 		}.Await(ctx)
 	}
 	if err == nil {

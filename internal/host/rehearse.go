@@ -23,6 +23,7 @@ func (h *host) rehearse(ctx context.Context, r *service.Replica) error {
 	o := r.Options()
 	return rehearsal.Rehearsal{
 		Fleet: h.Name, Cluster: r.Cluster(), Store: h.store, Dir: filepath.Join(o.Data, "rehearsal-"+o.ID), Log: o.Logger,
+		Release: h.app.release,
 		Migrate: func(round context.Context, path string) (refusal, err error) {
 			request := controlRequest("rehearse", nil)
 			request.Header.Set("Tenure-Database", (&url.URL{Path: path}).EscapedPath())

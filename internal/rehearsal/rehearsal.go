@@ -3,6 +3,7 @@
 package rehearsal
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
@@ -11,6 +12,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -35,6 +37,12 @@ const (
 	enoughTenants = 4
 )
 
+// A refusal is only text, because it comes from any SQLite driver in any language.
+var (
+	localFailure  = regexp.MustCompile(`disk is full|disk I/O error|out of memory`)
+	scriptFailure = regexp.MustCompile(`^migration \d+: `)
+)
+
 // A Rehearsal belongs to one start of a replica.
 type Rehearsal struct {
 	Fleet   string
@@ -42,6 +50,9 @@ type Rehearsal struct {
 	Store   *durable.Store
 	Dir     string // for the copies
 	Log     hclog.Logger
+	// Release identifies the migrations and their options, or is empty. A release that has passed
+	// in Dir is not tried again, so that broken tenants cannot prevent a restart or a rollback.
+	Release string
 	// Migrate migrates a database file and closes it. A refusal says why a tenant with that file
 	// would not open. After an error, that is unknown.
 	Migrate func(ctx context.Context, path string) (refusal, err error)
@@ -50,14 +61,23 @@ type Rehearsal struct {
 // Await returns once the migrations suit the tenants. It waits instead of failing, so that the
 // replica's node keeps voting, and an operator can repair the tenants.
 func (r Rehearsal) Await(ctx context.Context) error {
+	passed := r.marker("passed", r.Release)
+	if _, err := os.Stat(passed); err == nil && r.Release != "" {
+		return r.removeCopies()
+	}
 	names := r.sample(ctx)
 	known := make(results)
 	for {
 		r.round(ctx, names, known)
 		refusal := known.refusal()
-		if refusal == nil {
-			return context.Cause(ctx)
+		if ctx.Err() != nil {
+			return cmp.Or(refusal, context.Cause(ctx))
 		}
+		if refusal == nil {
+			_ = touch(passed) // otherwise the next start tries the release again
+			return r.removeCopies()
+		}
+		rand.Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] }) // a round may not reach all of them
 		r.Log.Error("not ready: the migrations would keep tenants from opening", "error", refusal)
 		select {
 		case <-time.After(retryInterval):
@@ -66,6 +86,20 @@ func (r Rehearsal) Await(ctx context.Context) error {
 		}
 	}
 }
+
+func (r Rehearsal) marker(dir, name string) string {
+	return filepath.Join(r.Dir, dir, fmt.Sprintf("%.16x", sha256.Sum256([]byte(name))))
+}
+
+func touch(path string) error {
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+		return err
+	}
+	return os.WriteFile(path, nil, 0o600)
+}
+
+// removeCopies removes what attempts that did not finish have left.
+func (r Rehearsal) removeCopies() error { return os.RemoveAll(filepath.Join(r.Dir, "attempts")) }
 
 // sample prefers the tenants that are awake, because they have completed the most migrations.
 func (r Rehearsal) sample(ctx context.Context) (names []string) {
@@ -116,17 +150,17 @@ func (r Rehearsal) round(ctx context.Context, names []string, known results) {
 
 func (r Rehearsal) try(ctx context.Context, name string) (result, error) {
 	// One tenant whose migration kills the process must not do so at every start.
-	marker := filepath.Join(r.Dir, fmt.Sprintf("unfinished-%.16x", sha256.Sum256([]byte(name))))
-	if err := os.Remove(marker); err == nil {
+	marker := r.marker("attempts", name)
+	if _, err := os.Stat(marker); err == nil {
 		return result{}, errors.New("the previous attempt did not finish")
 	}
-	dir := filepath.Join(r.Dir, "copy")
+	dir := filepath.Join(r.Dir, "attempts", "copy")
 	defer os.RemoveAll(dir)
 	path, err := r.download(ctx, name, dir)
 	if err != nil {
 		return result{}, err
 	}
-	if err := os.WriteFile(marker, nil, 0o600); err != nil {
+	if err := touch(marker); err != nil {
 		return result{}, err
 	}
 	completed := userVersion(path)
@@ -134,8 +168,14 @@ func (r Rehearsal) try(ctx context.Context, name string) (result, error) {
 	if err != nil {
 		return result{}, err
 	}
-	if refusal == nil && userVersion(path) == completed {
+	switch {
+	case refusal == nil && userVersion(path) == completed:
 		completed = upToDate
+	case refusal == nil:
+	case localFailure.MatchString(refusal.Error()):
+		return result{}, errors.Join(refusal, os.Remove(marker))
+	case scriptFailure.MatchString(refusal.Error()):
+		completed = 0 // every tenant that passes has run that script too
 	}
 	return result{completed, refusal}, os.Remove(marker)
 }

@@ -49,9 +49,12 @@ func TestOnlyARepairEndsARefusal(t *testing.T) {
 		refused      bool
 	}{
 		{failure, nil, true},
-		{nil, failure, true},
-		{nil, nil, true}, // it skips the tenants whose attempts did not finish
+		{errors.New("disk I/O error"), nil, true},
 		{nil, nil, false},
+		{errors.New("database or disk is full"), nil, false},
+		{nil, failure, false},
+		{failure, nil, false}, // it skips the tenants whose attempts did not finish
+		{failure, nil, false},
 	} {
 		r.Migrate = func(context.Context, string) (refusal, err error) { return step.refusal, step.err }
 		r.round(t.Context(), names, known)
@@ -59,7 +62,19 @@ func TestOnlyARepairEndsARefusal(t *testing.T) {
 			t.Errorf("round %d: got %v", i, err)
 		}
 	}
-	if left, err := os.ReadDir(r.Dir); len(left) > 0 || err != nil {
-		t.Errorf("the directory has %v: %v", left, err)
+}
+
+func TestAReleaseThatHasPassedCanRestart(t *testing.T) {
+	r := withTenants(t, "ann", "bob")
+	attempts := 0
+	r.Migrate = func(context.Context, string) (refusal, err error) {
+		attempts++
+		return nil, nil
+	}
+	for _, r.Release = range []string{"old", "new", "old"} {
+		must(t, r.Await(t.Context()))
+	}
+	if left, _ := os.ReadDir(r.Dir); attempts != 4 || len(left) != 1 {
+		t.Errorf("%d attempts have left %v", attempts, left)
 	}
 }

@@ -11,6 +11,7 @@ import { isDisconnect, logError, maxJSONBytes, messageOf } from "./errors.js";
 import { type Ending, Handler } from "./handler.js";
 import { header, readBody, send, toRequest } from "./http.js";
 import type { Start } from "./jobs.js";
+import { digest } from "./script.js";
 import type { Tenant } from "./tenant.js";
 import { startWatchdog } from "./watchdog.js";
 import { WebSocketWire } from "./wire.js";
@@ -52,7 +53,9 @@ export function serve(Class: typeof Tenant): void {
 function containErrors(): void {
   const contain = (error: unknown) => {
     const origin = context.getStore();
-    if (origin?.handler?.isEndOfResponse(error)) return;
+    if (origin?.handler?.isEndOfResponse(error)) {
+      return logError("work has failed with its response", { tenant: origin.cell?.name ?? "" }, messageOf(error));
+    }
     if (origin?.cell) return origin.cell.fail(error);
     if (origin) return logError("work that admit started has failed", {}, error);
     logError("exiting after an error outside any tenant", {}, error);
@@ -90,11 +93,13 @@ function recover(res: ServerResponse, error: unknown, handler = new Handler()): 
 
 class Server {
   readonly #cells = new Map<string, Cell>();
+  readonly #release: string;
   readonly #webSockets: WebSocketServer;
   /** A Request's signal stops working once the Request is collected, so each lives as long as its response. */
   readonly #requests = new WeakMap<ServerResponse, Request>();
 
   constructor(readonly Class: typeof Tenant) {
+    this.#release = digest(JSON.stringify([Class.strictMigrations, Class.migrations]));
     this.#webSockets = new WebSocketServer({ noServer: true, clientTracking: false, maxPayload: Class.maxBodyBytes });
   }
 
@@ -106,6 +111,7 @@ class Server {
         return send(res, status(204), {
           "Tenure-Protocol": "1",
           "Tenure-Features": "admit, call, create, keep-alive, rehearse",
+          "Tenure-Release": this.#release,
         });
       case "rehearse":
         return send(res, status(204), this.#rehearse(decoded(req, "database")));
