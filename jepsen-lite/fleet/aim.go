@@ -42,7 +42,7 @@ type aimer struct {
 	next       Replica // the replica that most likely owns a key
 
 	holds       holdRecord
-	readersWait atomic.Bool // suspends [aimer.readEverywhere]
+	suspensions atomic.Int32 // of [aimer.readEverywhere]
 }
 
 func newAimer(a *Arena, p *plan.Plan) *aimer {
@@ -218,6 +218,9 @@ func (t *attempt) lateWrite(ctx context.Context) error {
 	// The successor stops first. Otherwise a request that the old owner forwards on
 	// waking could make it store its state again, and hide the late write.
 	t.next = t.victim
+	if t.held.err == nil { // so could a read that reopens a key before the held write has landed
+		defer t.suspendReaders()()
+	}
 	if !t.may(plan.KillHolder) {
 		return t.reopenByPausing(ctx, resume)
 	}

@@ -25,7 +25,7 @@ const (
 	slowResume = 5 * time.Millisecond  // a signal is faster, and a command such as docker unpause is slower
 
 	// convincingWrites must succeed under ptrace to show that writes fill no new files. On a
-	// busy machine, a few can succeed before the tracer has attached or while it detaches.
+	// busy machine, a few can succeed while the tracer detaches.
 	convincingWrites = 100
 
 	minPauses = 100 // about as many as an idle machine makes in half a second
@@ -139,10 +139,14 @@ func showsJournal(ctx context.Context, dir string, period time.Duration) (found 
 // holdInProcess stops the victim's threads that are about to write. If that does not apply, it
 // pauses the victim repeatedly, until the shared directory shows an unfinished file.
 func (t *attempt) holdInProcess(ctx context.Context, forwarders []Replica) (hold, error) {
+	defer t.suspendReaders()() // the tracer would have to step through their system calls
 	idle, before := listFiles(t.victim.Shared), directoryTimes(t.victim.Shared)
 	writers := t.burst(ctx, forwarders)
 	start, served := time.Now(), writers.successes.Load()
-	h := t.holdThreads(t.victim, len(idle) > 0, nil)
+	h := t.holdThreads(t.victim, len(idle) > 0, func() { // earlier writes were not traced
+		start = time.Now()
+		served = writers.successes.Load()
+	})
 	served = writers.successes.Load() - served
 	traced := !errors.Is(h.err, errors.ErrUnsupported)
 	if traced && h.err != nil && writers.flowsSince(start) {

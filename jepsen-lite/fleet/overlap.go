@@ -14,8 +14,7 @@ import (
 // shows when the takeover is possible. The others then start one step apart, so that some are
 // also between two earlier steps, such as a read and a seal.
 func (t *attempt) overlap(ctx context.Context) error {
-	t.readersWait.Store(true) // a read, like a forwarded write, would open the keys too early
-	defer t.readersWait.Store(false)
+	defer t.suspendReaders()() // a read, like a forwarded write, would open the keys too early
 	resume, owned, err := t.freeze(ctx, nil)
 	if err != nil {
 		return err

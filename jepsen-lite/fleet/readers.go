@@ -29,12 +29,18 @@ func (m *aimer) readEverywhere(ctx context.Context, keys []string) {
 	clients.Wait()
 }
 
+// suspendReaders stops further reads until resume is called.
+func (m *aimer) suspendReaders() (resume func()) {
+	m.suspensions.Add(1)
+	return func() { m.suspensions.Add(-1) }
+}
+
 // keepReading is one client. served is the time of the key's last successful read on any replica.
 func (m *aimer) keepReading(ctx context.Context, r Replica, key string, served *atomic.Int64) {
 	var sent time.Duration
 	for nemesis.Sleep(ctx, retryWait/2+rand.N(retryWait)) {
 		calm := m.rec.now()-time.Duration(served.Load()) < calmGap
-		if m.readersWait.Load() || calm && m.rec.now()-sent < calmGap {
+		if m.suspensions.Load() > 0 || calm && m.rec.now()-sent < calmGap {
 			continue
 		}
 		sent = m.rec.now()
