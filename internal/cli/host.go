@@ -60,12 +60,14 @@ func prepareHost(c *call) action {
 	replicaFlags := flag.NewFlagSet("", flag.ContinueOnError)
 	config.Service = new(service.Options)
 	_ = config.Service.Parse(replicaFlags, nil) // without arguments it only declares
+	// Package flag takes a placeholder from the description, but here it has its own column.
+	inWords := strings.NewReplacer("HOST:PORT,... ", "addresses ", "HOST:PORT ", "address ", "auto|manual: ", "")
 	replicaFlags.VisitAll(func(f *flag.Flag) {
 		value, usage := flag.UnquoteUsage(f)
 		if !slices.Contains([]string{"", "0s", "false"}, f.DefValue) {
 			usage += " (default " + f.DefValue + ")"
 		}
-		c.add(flagRow{name: f.Name, value: value, usage: usage}, f.Value.Set)
+		c.add(flagRow{name: f.Name, value: value, usage: inWords.Replace(usage)}, f.Value.Set)
 	})
 	return func(context.Context) (err error) {
 		if len(config.Argv) == 0 {
