@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -120,7 +121,7 @@ func (d *database) view(read func(*sql.Tx) error) error {
 	defer d.viewers.Add(-1)
 	if viewers > quietReaders {
 		d.busy.Do(func() { // not earlier, because the idle time costs a goroutine
-			d.readers.SetMaxIdleConns(busyReaders)
+			d.readers.SetMaxIdleConns(min(busyReaders, 2*runtime.GOMAXPROCS(0)))
 			d.readers.SetConnMaxIdleTime(readerIdleTime)
 		})
 	}

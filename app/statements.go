@@ -5,14 +5,23 @@ import (
 	"database/sql/driver"
 	"slices"
 	"strings"
+	"sync/atomic"
 )
 
+// A compiled statement takes about 5 KiB outside Go's heap. Each connection has a few slots for
+// them, and gains more as it evicts statements, so that busy tenants get the shared slots first.
 const (
-	maxStatements = 32 // that one connection keeps
+	ownSlots         = 4
+	maxSlots         = 32   // of one connection
+	sharedSlots      = 2048 // of the process
+	evictionsPerSlot = 16
+
 	// maxStatementBytes limits a kept statement's text, and also its arguments, of which
 	// mattn holds a copy until the next run.
 	maxStatementBytes = 4096
 )
+
+var sharedSlotsInUse atomic.Int32
 
 type contextConn interface {
 	driver.Conn
@@ -32,7 +41,9 @@ type contextStmt interface {
 // serializes all calls on a connection and its statements.
 type cachingConn struct {
 	contextConn
-	idle []*cachedStmt // the least recently used first; none is running
+	idle      []*cachedStmt // the least recently used first; none is running
+	shared    int32         // the slots that it has gained
+	evictions int
 }
 
 // A cachingDriver gives each connection a cache, if the connection has the necessary methods.
@@ -85,7 +96,8 @@ func (c *cachingConn) load(ctx context.Context, query string) *cachedStmt {
 	if !reusable {
 		return nil
 	}
-	prepared, err := c.contextConn.PrepareContext(ctx, query)
+	// modernc takes a space after the semicolon for a script, which it compiles at every run.
+	prepared, err := c.contextConn.PrepareContext(ctx, strings.TrimRight(query, " \t\r\n"))
 	if err != nil {
 		return nil
 	}
@@ -100,11 +112,25 @@ func (c *cachingConn) load(ctx context.Context, query string) *cachedStmt {
 }
 
 func (c *cachingConn) keep(s *cachedStmt) {
-	if len(c.idle) == maxStatements {
+	if len(c.idle) == ownSlots+int(c.shared) {
 		_ = c.idle[0].contextStmt.Close() // it can only repeat the error of its last run
 		c.idle = slices.Delete(c.idle, 0, 1)
+		c.countEviction()
 	}
 	c.idle = append(c.idle, s)
+}
+
+func (c *cachingConn) countEviction() {
+	c.evictions++
+	if c.evictions%evictionsPerSlot != 0 || ownSlots+c.shared == maxSlots {
+		return
+	}
+	inUse := sharedSlotsInUse.Add(1)
+	if inUse > sharedSlots {
+		sharedSlotsInUse.Add(-1)
+		return
+	}
+	c.shared++
 }
 
 func (c *cachingConn) ExecContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Result, error) {
@@ -138,6 +164,8 @@ func (c *cachingConn) Close() error {
 		_ = s.contextStmt.Close() // as in keep
 	}
 	c.idle = nil
+	sharedSlotsInUse.Add(-c.shared)
+	c.shared = 0
 	return c.contextConn.Close()
 }
 

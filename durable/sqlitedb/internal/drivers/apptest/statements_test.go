@@ -115,7 +115,7 @@ func TestStatementsBehaveAsWithoutACache(t *testing.T) {
 		args []any
 	}{
 		{`SELECT * FROM item`, nil},
-		{`SELECT id FROM item;`, nil},
+		{"SELECT id FROM item;\n", nil},
 		{"-- a comment\nSELECT count(*) FROM item\n", nil},
 		{`SELECT ?, ?`, []any{uint8(1), time.Unix(1e9, 0).UTC()}},
 		{`SELECT ?, ?`, []any{nil, sql.NullString{String: "x", Valid: true}}},
@@ -132,6 +132,12 @@ func TestStatementsBehaveAsWithoutACache(t *testing.T) {
 	}
 	test(t, func(r *rig) {
 		r.start()
+		r.ok(r.write(func(tx *sql.Tx) error { // so that the cache grows until it holds all queries
+			for i := range 500 {
+				outcome(tx, fmt.Sprint("SELECT ", i))
+			}
+			return nil
+		}))
 		db, err := sql.Open(driver, r.database(itemTable))
 		r.ok(err)
 		defer db.Close()
