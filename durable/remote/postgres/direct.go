@@ -73,6 +73,8 @@ func (c *directConnector) Connect(ctx context.Context) (driver.Conn, error) {
 		return nil, errors.Join(err, conn.Close())
 	}
 	_ = conn.Close() // it has changed nothing
-	c.pooled.Store(true)
+	if err == nil {  // an error may be temporary
+		c.pooled.Store(true)
+	}
 	return c.Connector.Connect(ctx)
 }
