@@ -82,6 +82,7 @@ var All = []Workload{
 	{"request", false, (*Bench).request},
 	{"demand", false, (*Bench).demand},
 	{"service", false, (*Bench).service},
+	{"app", false, (*Bench).app},
 	{"stores", false, (*Bench).stores},
 	{"overload", false, (*Bench).overload},
 	{"alarms", false, (*Bench).alarms},

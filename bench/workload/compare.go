@@ -139,6 +139,7 @@ func (b *Bench) takeTurns(ctx context.Context, name string, o operation, service
 				case p < 0 || i == p || s.name == stateless:
 				case o.callers == 1:
 					b.Results.Add(name+"/p50-over-"+peer, s.name, "times as long", float64(results[i].median)/float64(results[p].median))
+					fallthrough
 				default:
 					b.Results.Add(name+"/vs-"+peer, s.name, "times", results[i].rate/results[p].rate)
 				}

@@ -88,7 +88,7 @@ var (
 	requestBody   = strings.Repeat("x", 100)
 )
 
-// fetch returns the body of a response with status 200.
+// fetch returns the body of a response with status 200 or 204.
 func fetch(ctx context.Context, method, url, body string) (string, error) {
 	r, err := http.NewRequestWithContext(ctx, method, url, strings.NewReader(body))
 	if err != nil {
@@ -100,7 +100,7 @@ func fetch(ctx context.Context, method, url, body string) (string, error) {
 	}
 	defer response.Body.Close()
 	text, err := io.ReadAll(response.Body)
-	if err == nil && response.StatusCode != http.StatusOK {
+	if err == nil && response.StatusCode != http.StatusOK && response.StatusCode != http.StatusNoContent {
 		return "", fmt.Errorf("%s: %s: %s", url, response.Status, text)
 	}
 	return string(text), err

@@ -29,27 +29,41 @@ const (
 
 func (b *Bench) serviceTenants() int { return b.Leases / 100 }
 
-// A notesService is three replicas that serve the API of examples/notes.
+// A notesService is three replicas that serve the API of examples/notes, or that of posts.
 type notesService struct {
 	replicas
 	name     string
 	nodes    []string
 	database string // the URL of its PostgreSQL, if it uses that
 	hasStore bool
-	routed   bool // callers choose the replica by a hash of the tenant, and not at random
+	routed   bool              // callers choose the replica by a hash of the tenant, and not at random
+	body     func() string     // of a PUT
+	owners   map[string]string // each tenant's address, if callers know it
 }
 
-// request sends a request to the replica that a load balancer would choose.
+// request is send with the usual body.
 func (s notesService) request(ctx context.Context, method, path string) error {
-	body, at := "", random.IntN(len(s.replicas))
 	if method == http.MethodPut {
-		body = requestBody
+		return s.send(ctx, method, path, s.body())
 	}
-	if tenant, _, _ := strings.Cut(path, "/"); s.routed {
-		at = int(crc32.ChecksumIEEE([]byte(tenant))) % len(s.replicas)
-	}
-	_, err := fetch(ctx, method, "http://"+s.replicas[at].Addr+"/notes/"+path, body)
+	return s.send(ctx, method, path, "")
+}
+
+// send sends a request to the replica that a load balancer would choose.
+func (s notesService) send(ctx context.Context, method, path, body string) error {
+	tenant, _, _ := strings.Cut(path, "/")
+	_, err := fetch(ctx, method, "http://"+s.addrFor(tenant)+"/notes/"+path, body)
 	return err
+}
+
+func (s notesService) addrFor(tenant string) string {
+	switch {
+	case s.owners != nil:
+		return s.owners[tenant]
+	case s.routed:
+		return s.replicas[int(crc32.ChecksumIEEE([]byte(tenant)))%len(s.replicas)].Addr
+	}
+	return s.replicas[random.IntN(len(s.replicas))].Addr
 }
 
 // metric returns the sum of a metric over the replicas, or 0 for a service without Tenure.
@@ -142,6 +156,10 @@ func (b *Bench) stores(ctx context.Context) error {
 func (b *Bench) startNotes(ctx context.Context, name string, spec replica.Spec) (s notesService, err error) {
 	unique := "s" + strings.ToLower(rand.Text())
 	spec.System, spec.Fleet, spec.Dir = replica.Notes, "notes", filepath.Join(b.Dir, unique)
+	if spec.Driver != "" {
+		spec.System = replica.App
+	}
+	s.body = func() string { return requestBody }
 	switch name {
 	case "files":
 	case "empty":
@@ -152,7 +170,7 @@ func (b *Bench) startNotes(ctx context.Context, name string, spec replica.Spec) 
 		spec.Store = "s3://durable/" + unique + "?endpoint=" + os.Getenv("DURABLE_S3")
 	default:
 		// No pooler is in between, so both the peer and Tenure use prepared statements.
-		spec.Store = os.Getenv("DURABLE_POSTGRES") + "&default_query_exec_mode=cache_statement&search_path=" + unique
+		spec.Store = os.Getenv("DURABLE_POSTGRES") + "&search_path=" + unique
 		s.database = spec.Store
 		err = execSQL(ctx, spec.Store, "CREATE SCHEMA "+unique+";"+replica.StatelessTables)
 	}

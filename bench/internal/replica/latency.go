@@ -77,6 +77,8 @@ func (s *service) openPostgres(ctx context.Context, url string) (durable.Backend
 		return nil, nil, err
 	}
 	s.delayDatabase(config)
+	config.RuntimeParams["default_toast_compression"] = "lz4" // as in a direct session of postgres.Open
+	config.RuntimeParams["enable_seqscan"] = "off"
 	db := stdlib.OpenDB(*config)
 	db.SetMaxOpenConns(poolSize)
 	db.SetMaxIdleConns(poolSize)

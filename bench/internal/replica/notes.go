@@ -65,10 +65,10 @@ func listNotes(w http.ResponseWriter, r *http.Request, n *notebook) error {
 	return json.NewEncoder(w).Encode(notes)
 }
 
-// notes serves the API of examples/notes with package service and an embedded node.
-func (s *service) notes() error {
+// options describes a replica with an embedded node.
+func (s *service) options() *tenureservice.Options {
 	options := &tenureservice.Options{
-		ID: fmt.Sprint("r", s.Index), HTTP: s.Addr, Data: s.Dir, Store: s.Store, Logger: hclog.NewNullLogger(),
+		ID: fmt.Sprint("r", s.Index), HTTP: s.Addr, Data: s.Dir, Store: s.Store, Affinity: s.Affinity, Logger: hclog.NewNullLogger(),
 		Schemes: durable.Schemes{"postgres": s.openPostgres, "s3": openDistantS3},
 	}
 	if s.Latency > 0 {
@@ -77,14 +77,19 @@ func (s *service) notes() error {
 	for i, addr := range s.Servers {
 		options.Peers = append(options.Peers, node.Peer{ID: fmt.Sprint("r", i), Addr: addr})
 	}
+	return options
+}
+
+// notes serves the API of examples/notes with package service.
+func (s *service) notes() error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	r, err := tenureservice.Start(ctx, s.Fleet, options)
+	r, err := tenureservice.Start(ctx, s.Fleet, s.options())
 	if err != nil {
 		return err
 	}
 	config := fleet.Config[*notebook]{
-		Tenants: fleet.OnDemand(fleet.Demand{Idle: s.Idle}), Affinity: s.Affinity,
+		Tenants: fleet.OnDemand(fleet.Demand{Idle: s.Idle}),
 		Open: func(ctx context.Context, tenant string, lease *holder.Lease) (n *notebook, err error) {
 			n = &notebook{Notes: map[string]string{}, Ledger: ledger{Spent: map[string]int64{}, reserved: map[string]int64{}}}
 			n.log, err = r.Store().Open(ctx, tenant, lease, durable.Options{

@@ -39,6 +39,8 @@ const (
 	NotesAlarms     = "notes-alarms" // with local reads
 	Stateless       = "stateless"
 	Empty           = "empty" // does nothing for any request
+
+	App = "app" // serves the API of posts, as Stateless also does
 )
 
 // A Spec describes a replica.
@@ -54,6 +56,7 @@ type Spec struct {
 	Dir, Store string
 	Idle       time.Duration
 	Affinity   bool
+	Driver     string        // of SQLite, for App
 	Latency    time.Duration // of a round trip to PostgreSQL or another replica
 }
 

@@ -77,6 +77,9 @@ func (s *service) start() (err error) {
 	if s.System == Notes || s.System == NotesLocalReads || s.System == NotesAlarms {
 		return s.notes() // package service has its own server
 	}
+	if s.System == App {
+		return s.app()
+	}
 	if s.listener, err = net.Listen("tcp", s.Addr); err != nil {
 		return err
 	}

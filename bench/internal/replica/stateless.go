@@ -13,9 +13,11 @@ import (
 // StatelessTables creates the tables of the stateless service.
 const StatelessTables = `CREATE TABLE notes (tenant text COLLATE "C", id text COLLATE "C", body text NOT NULL, PRIMARY KEY (tenant, id));
 	CREATE TABLE accounts (tenant text COLLATE "C", id text COLLATE "C", balance bigint NOT NULL, PRIMARY KEY (tenant, id)) WITH (fillfactor = 70);
-	CREATE TABLE entries (tenant text NOT NULL, account text NOT NULL, amount bigint NOT NULL)`
+	CREATE TABLE entries (tenant text NOT NULL, account text NOT NULL, amount bigint NOT NULL);
+	CREATE TABLE post (id bigserial PRIMARY KEY, tenant text COLLATE "C" NOT NULL, at bigint NOT NULL, body text NOT NULL);
+	CREATE INDEX ON post (tenant, at)`
 
-// CTEQuery is the query string that makes the stateless service debit in one statement.
+// CTEQuery is the query string that makes the stateless service debit or repost in one statement.
 const CTEQuery = "cte"
 
 // stateless serves the API of examples/notes from PostgreSQL, with prepared statements
@@ -31,6 +33,7 @@ func (s *service) stateless() error {
 	if err != nil {
 		return err
 	}
+	statelessPosts{db}.register(&s.mux)
 	s.mux.HandleFunc("PUT /notes/{tenant}/{id}", func(w http.ResponseWriter, r *http.Request) {
 		text, err := io.ReadAll(r.Body)
 		if err == nil {
