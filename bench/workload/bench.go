@@ -75,6 +75,7 @@ var All = []Workload{
 	{"failover", false, (*Bench).failover},
 	{"death", false, (*Bench).death},
 	{"busy", false, (*Bench).busy},
+	{"idle", false, (*Bench).idle},
 	{"stability", false, (*Bench).stability},
 	{"expiry", false, (*Bench).expiry},
 	{"fleet", false, (*Bench).fleet},

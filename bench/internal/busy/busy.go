@@ -34,6 +34,7 @@ const (
 	Client     = "client"
 	Embedded   = "embedded" // with a node in the process
 	Child      = "child"    // with a node in a child process
+	Seats      = "seats"    // with a node in the process, and voters' seats
 )
 
 // A Spec describes a process.
@@ -44,6 +45,7 @@ type Spec struct {
 	Dir        string   // has a data directory for each node
 	Goroutines int
 	Duration   time.Duration
+	Idle       bool // the replica holds no lease and computes nothing
 }
 
 // A lease is checked during the load, without I/O, and once after it.
@@ -59,6 +61,9 @@ func Serve(argument string) error {
 	var spec Spec
 	if err := json.Unmarshal([]byte(argument), &spec); err != nil {
 		return err
+	}
+	if spec.Idle {
+		return spec.idle(context.Background())
 	}
 	l, err := spec.acquire(context.Background())
 	if err != nil {
@@ -152,6 +157,10 @@ func (s Spec) openReplica(ctx context.Context) (*embedded.Replica, error) {
 	self := peers[s.ID]
 	cfg := embedded.Config{
 		Node: node.Config{ID: self.ID, Listen: self.Addr, Peers: peers, Dir: filepath.Join(s.Dir, self.ID), Logger: hclog.NewNullLogger()},
+	}
+	if s.Kind == Seats {
+		cfg.Node.Peers = nil
+		cfg.Voters = &embedded.Voters{Name: "bench", Seeds: s.Addrs}
 	}
 	if s.Kind == Child {
 		return embedded.Main(func() (embedded.Config, error) { return cfg, nil }).Open(ctx)
