@@ -11,9 +11,6 @@ import (
 	"strings"
 	"time"
 
-	_ "github.com/mattn/go-sqlite3"
-	_ "modernc.org/sqlite"
-
 	"example.com/tenure/app"
 	"example.com/tenure/bench/cluster"
 	"example.com/tenure/fleet"
