@@ -13,7 +13,7 @@ import (
 const (
 	ownSlots         = 4
 	maxSlots         = 32   // of one connection
-	sharedSlots      = 2048 // of the process
+	sharedSlots      = 1024 // of the process
 	evictionsPerSlot = 16
 
 	// maxStatementBytes limits a kept statement's text, and also its arguments, of which
