@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"log"
+	"math/rand/v2"
 	"os"
 	"os/signal"
 	"path/filepath"
@@ -138,7 +139,7 @@ func spin() {
 	for range 256 {
 		go func() {
 			for {
-				time.Now()
+				rand.Uint64()
 			}
 		}()
 	}
