@@ -1,7 +1,10 @@
 package machine
 
+import "example.com/tenure"
+
 // Expired counts the tenures whose TTL has passed on this node's clock. It takes time in
 // proportion to the number of keys, but delays an apply for only one chunk of them.
+// It omits tenures with the smallest TTL, which fleets use as marks and never renew.
 func (m *Machine) Expired() (count int) {
 	for chunk := 0; ; chunk++ {
 		n, exists := m.expiredIn(chunk)
@@ -23,7 +26,7 @@ func (m *Machine) expiredIn(chunk int) (count int, exists bool) {
 	}
 	now := m.cfg.Clock.Now()
 	for _, s := range m.observed.chunks[chunk] {
-		if s.index == 0 { // unused or released
+		if s.index == 0 || s.ttl == tenure.MinTTL { // unused, released or a mark
 			continue
 		}
 		s.at = m.learned.earliest(s.index, s.at)

@@ -5,6 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"example.com/tenure"
 	"example.com/tenure/fsm"
 )
 
@@ -13,6 +14,7 @@ func TestExpiredCountsOnlyUnrenewedTenures(t *testing.T) {
 		const ttl = 10 * time.Second
 		r := newReplica(t)
 		r.apply(1, acquire("dead", ttl))
+		r.apply(1, acquire("mark", tenure.MinTTL))
 		alive := r.apply(1, acquire("alive", ttl))[0].Record
 		released := r.apply(1, acquire("released", ttl))[0].Record
 		time.Sleep(ttl - 1)
