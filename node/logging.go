@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft"
 
 	"example.com/tenure/internal/wire"
 )
@@ -89,6 +90,8 @@ func isRoutine(msg string, args []any) bool {
 		return true
 	case "heartbeat timeout reached, starting election":
 		return len(args) > 1 && fmt.Sprint(args[1]) == "" // there was no leader before
+	case "failed to get log": // the leader then sends a snapshot
+		return len(args) > 0 && fmt.Sprint(args[len(args)-1]) == raft.ErrLogNotFound.Error()
 	case "refused a connection":
 		refused, ok := args[len(args)-1].(*wire.Refused)
 		return ok && refused.Code == wire.CodeNotMember
@@ -106,7 +109,7 @@ func (l raftLog) say(level hclog.Level, msg string, args []any) {
 	if l.ctx.Err() != nil && level == hclog.Error || absences[msg] {
 		level = hclog.Debug
 	}
-	if level == hclog.Warn && isRoutine(msg, args) {
+	if level >= hclog.Warn && isRoutine(msg, args) {
 		level = hclog.Info
 	}
 	if level > hclog.Debug {

@@ -11,7 +11,7 @@ import (
 func (o *Options) addClusterFlags(flags *flag.FlagSet) {
 	own := flag.NewFlagSet("", flag.ContinueOnError)
 	seeds := &list[string]{items: &o.Seeds, parse: func(addr string) (string, error) { return addr, nil }}
-	own.Var(seeds, "seeds", "`HOST:PORT,...` of replicas' nodes, such as one DNS name, instead of --peers; the replicas then choose their voters")
+	own.Var(seeds, "seeds", "`HOST:PORT,...` of replicas' nodes, such as one DNS name, instead of --peers; the replicas then choose their voters, and --id, --http and --node-listen default to this host's name and interfaces")
 	own.Func("voters", "`number` of voters with --seeds, 3 or 5 (default 3)", func(text string) (err error) {
 		o.Voters, err = strconv.Atoi(text)
 		if err != nil || o.Voters == 0 {
@@ -26,7 +26,7 @@ func (o *Options) addClusterFlags(flags *flag.FlagSet) {
 		if f.Value == "" {
 			own.BoolFunc(f.Name, f.Usage, f.Set)
 		} else {
-			own.Func(f.Name, f.Usage, f.Set)
+			own.Func(f.Name, "`"+f.Value+"`: "+f.Usage, f.Set)
 		}
 	}
 	o.declare(flags, own)

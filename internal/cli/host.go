@@ -61,9 +61,10 @@ func prepareHost(c *call) action {
 	config.Service = new(service.Options)
 	_ = config.Service.Parse(replicaFlags, nil) // without arguments it only declares
 	// Package flag takes a placeholder from the description, but here it has its own column.
-	inWords := strings.NewReplacer("HOST:PORT,... ", "addresses ", "HOST:PORT ", "address ", "auto|manual: ", "")
+	inWords := strings.NewReplacer("HOST:PORT,... ", "addresses ", "HOST:PORT ", "address ")
 	replicaFlags.VisitAll(func(f *flag.Flag) {
 		value, usage := flag.UnquoteUsage(f)
+		usage = strings.TrimPrefix(usage, value+": ")
 		if !slices.Contains([]string{"", "0s", "false"}, f.DefValue) {
 			usage += " (default " + f.DefValue + ")"
 		}

@@ -70,6 +70,9 @@ func seatRows(s *httpapi.Seats) [][]string {
 		return nil
 	}
 	rows := [][]string{{"SEATS", fmt.Sprintf("%d of %d held in %s", len(s.Holders), s.Count, s.Name)}}
+	if !s.Connected {
+		rows[0][1] += ", as last known"
+	}
 	for _, seat := range s.Holders {
 		rows = append(rows, []string{fmt.Sprint("SEAT ", seat.Number), strings.TrimSpace(seat.ID + " " + seat.Addr + " " + seat.Domain)})
 	}

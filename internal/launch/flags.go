@@ -30,7 +30,7 @@ func Flags(cfg *node.Config) []Flag {
 				cfg.AbandonedRestore = strings.TrimSpace(text)
 				return nil
 			}},
-		duration("largest-ttl", fmt.Sprintf("largest TTL of a new cluster; raise it later with 'tenure cluster' (default %v with fixed voters)", tenure.DefaultLargestTTL),
+		duration("largest-ttl", fmt.Sprintf("largest TTL of a new cluster; raise it later with 'tenure cluster'; 30s with voter seats (default %v)", tenure.DefaultLargestTTL),
 			&cfg.LargestTTL, func(ttl time.Duration) error { return tenure.ValidateTTL(ttl, tenure.MaxTTL) }),
 		duration("election-timeout", fmt.Sprintf("time without a leader before an election starts, identical on every node (default %v)", node.DefaultElectionTimeout),
 			&cfg.ElectionTimeout, checkElectionTimeout),

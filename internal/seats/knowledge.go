@@ -19,6 +19,7 @@ type knowledge struct {
 	seated   []string // the addresses of the seats' holders
 	seeds    []string // resolved
 	surveyed survey
+	ledAt    time.Time // when the cluster was created here, or a node last reported a leader
 
 	rivalAddr string
 	rivalSeen time.Time
@@ -51,6 +52,7 @@ func (k *Keeper) adopt(own httpapi.Status) {
 	k.mu.Lock()
 	if own.ClusterID != "" && own.ClusterID != k.known.ClusterID {
 		k.known.Lineage = lineageOfNode(own)
+		k.known.ledAt = time.Now()
 	}
 	if own.ClusterID != "" {
 		k.known.members = []string{own.Addr}
@@ -89,6 +91,7 @@ func (k *Keeper) learn(s httpapi.Status) {
 		}
 	}
 	known.members = sorted(members)
+	known.ledAt = time.Now()
 }
 
 func (k *Keeper) learnFromNode(own tenure.Status) { k.learn(httpapi.StatusOf(own)) }

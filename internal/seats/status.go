@@ -5,6 +5,7 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"time"
 
 	"example.com/tenure"
 	"example.com/tenure/internal/exposition"
@@ -38,7 +39,7 @@ func (k *Keeper) Ready() error {
 		return nil
 	case b.taken() == 0 && len(k.Lineage().Predecessors) > 0:
 		return refuse("the recovered cluster grants nothing for %v, until the old cluster's leases have expired", largestTTL(k.Lineage()))
-	case b.seats(k.ID()) && !k.seated.Load():
+	case b.count(func(s seat) bool { return s.id == k.ID() && s.addr != k.cfg.Node.Advertise }) > 0:
 		return refuse("a replica at another address has a seat under the ID %s: every replica needs its own ID", k.ID())
 	}
 	return refuse("the replica is becoming a voter")
@@ -60,7 +61,11 @@ func recoverCommand(addr string) string {
 func (k *Keeper) advice() string {
 	k.mu.Lock()
 	known := k.known
+	operating := k.operating
 	k.mu.Unlock()
+	if operating || time.Since(known.ledAt) < staleAfter {
+		return "the replica is connecting to its cluster"
+	}
 	addr := k.cfg.Node.Advertise
 	found := known.surveyed
 	if known.ClusterID != "" {
@@ -103,7 +108,7 @@ func (k *Keeper) Seats() *httpapi.Seats {
 	case k.rival() != "":
 		s.Problem = k.rival()
 	case b.taken() < k.cfg.Count:
-		s.Problem = fmt.Sprintf("only %d of %d seats are held; run at least %[2]d replicas", b.taken(), k.cfg.Count)
+		s.Problem = fmt.Sprintf("only %d of %d seats are held; if that lasts, run at least %[2]d replicas", b.taken(), k.cfg.Count)
 	case crowded >= 0:
 		s.Problem = fmt.Sprintf("the failure domain %q has a majority of the votes; run replicas in at least three domains", b[crowded].domain)
 	}
