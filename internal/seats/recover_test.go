@@ -310,3 +310,32 @@ func TestBlindSurvey(t *testing.T) {
 		}
 	}
 }
+
+// The new cluster never starts here, so only the command itself can have stopped the other survivor.
+func TestFailedRecoveryStopsTheOthersAndCanBeRepeated(t *testing.T) {
+	simulate(t, func(l *lab) {
+		l.count = 5
+		l.create(5)
+		voters := l.voters()
+		behind, newest := voters[3], voters[4]
+		l.kill(behind)
+		time.Sleep(2 * time.Second)
+		l.lose(voters[:3]...)
+		behind = l.start(behind.cfg)
+		obstacle := newest.dir.path(replacementFile + ".new")
+		l.must(os.Mkdir(obstacle, 0o700))
+		if _, err := newest.Recover(l.Context(), httpapi.RecoverRequest{OldClusterIsGone: true}); err == nil {
+			l.Fatal("the recovery succeeded without its disk")
+		}
+		if id := behind.ownStatus().ClusterID; id != "" {
+			l.Errorf("the other survivor is still a member of %s", id)
+		}
+
+		l.kill(newest)
+		l.must(os.Remove(obstacle))
+		l.start(newest.cfg)
+		if result, err := l.recover(behind, httpapi.RecoverRequest{}); err != nil || result.Survivor != newest.ID() {
+			l.Errorf("the second attempt: %+v, %v", result, err)
+		}
+	})
+}
