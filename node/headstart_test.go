@@ -133,8 +133,15 @@ func TestSlowElectionGivesNoHeadStart(t *testing.T) {
 	})
 }
 
+// The outage ends at each phase of the leader's timer.
 func TestHeadStartIsReportedAsRemainingTime(t *testing.T) {
-	onSite(t, "a sole voter's disk hangs", func(s *site) {
+	for phase := range time.Duration(5) {
+		checkReportedHeadStart(t, 5*time.Second+phase*50*time.Millisecond)
+	}
+}
+
+func checkReportedHeadStart(t *testing.T, outage time.Duration) {
+	onSite(t, fmt.Sprint("a sole voter's disk hangs for ", outage), func(s *site) {
 		hang := make(chan time.Duration, 1)
 		s.change = func(_ string, cfg *node.Config) {
 			cfg.Storage = tappedStorage{node.DiskStorage(cfg.Dir), func(*raft.Log) {
@@ -149,7 +156,7 @@ func TestHeadStartIsReportedAsRemainingTime(t *testing.T) {
 		n := s.nodes["n1"]
 		_, err := acquire(s.Context(), n, "k", "holder", "1", 3*time.Second, 0)
 		s.must(err)
-		hang <- 5 * time.Second
+		hang <- outage
 		s.grants("n1")
 
 		_, err = acquire(s.Context(), n, "k", "next", "1", time.Minute, 0)

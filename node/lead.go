@@ -82,7 +82,7 @@ func (n *Node) watchLeadership(ctx context.Context, r *raft.Raft) {
 			return
 		case <-ctx.Done():
 			return
-		case <-time.After(onGrid(serviceBeat)):
+		case <-time.After(time.Until(time.Now().Add(serviceBeat).Truncate(pollGrid))): // a longer gap would not count in full
 		}
 		if s := n.sequencer.Load(); s != nil && s.Established() && !n.guard.Stalled() {
 			n.service.note()
