@@ -60,7 +60,9 @@ func (b *binding) check() {
 	if b.Context.Err() != nil {
 		return
 	}
-	_ = b.parent.Err() // the context of an outer lock checks its own gate, and cancels b
+	if b.parent.Err() == context.Canceled { // the context of an outer lock checks its own gate
+		b.cancel(context.Cause(b.parent))
+	}
 	if cause := b.to.check(); cause != nil {
 		b.cancel(cause)
 	}

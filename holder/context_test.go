@@ -63,8 +63,9 @@ func TestContextsReportTheFenceWithoutTheKeeper(t *testing.T) {
 		"WithContext": func(t *testing.T, l *Lease, f use) { f(withLease(t.Context(), l)) },
 		"nested":      func(_ *testing.T, l *Lease, f use) { f(withLease(withLease(l.Context(), l), l)) },
 		"inner lease": func(t *testing.T, l *Lease, f use) {
+			outer := l.Context() // this wakes the keeper, which would renew the lease a second later
 			time.Sleep(time.Second)
-			f(withLease(l.Context(), unkeptLease(t)))
+			f(withLease(outer, unkeptLease(t)))
 		},
 		"Do": func(t *testing.T, l *Lease, f use) {
 			_ = l.Do(t.Context(), func(ctx context.Context) error {
@@ -132,6 +133,17 @@ func TestContextsEndWhileTheirCancellerIsPreempted(t *testing.T) {
 		}
 		<-saved
 	})
+}
+
+// A halfCancelled context has an error, but its canceller has not reached its children yet.
+type halfCancelled struct{ context.Context }
+
+func (halfCancelled) Err() error { return context.Canceled }
+
+func TestInnerContextDoesNotWaitForTheOuterCanceller(t *testing.T) {
+	if withLease(halfCancelled{t.Context()}, unkeptLease(t)).Err() == nil {
+		t.Error("the inner context is live")
+	}
 }
 
 func TestWatchdogEndsDerivedContextsWithoutALifeline(t *testing.T) {
