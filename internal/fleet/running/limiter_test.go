@@ -424,6 +424,9 @@ func TestRunQueueStaysShort(t *testing.T) {
 		const calls = 200
 		l := New(c.limit, time.Minute)
 		var computed, returned atomic.Int32
+		// The calls spin on the wall clock. On a host that withholds the CPU, the process's own
+		// CPU time would make them light, and light calls may run without a pause.
+		l.cpuTime = func() time.Duration { return time.Duration(computed.Load()) * time.Millisecond }
 		for i := range calls {
 			go func() {
 				defer returned.Add(1)
