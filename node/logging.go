@@ -59,10 +59,11 @@ type raftLog struct {
 	hclog.Logger
 	ctx     context.Context // ends when the node stops
 	repeats *repeats
+	seats   bool // the node starts again with an empty directory after its removal
 }
 
 func (n *Node) raftLog(name string) hclog.Logger {
-	return raftLog{n.log.Named(name), n.ctx, &repeats{}}
+	return raftLog{n.log.Named(name), n.ctx, &repeats{}, n.cfg.Keeper != nil}
 }
 
 // absences are Raft's messages about a peer that is unreachable or follows another leader. The
@@ -81,9 +82,9 @@ var absences = map[string]bool{
 	"unable to get address for server, using fallback address": true,
 }
 
-// isRoutine matches the warnings that a healthy first election or join can cause. The node
-// has its own warning for a leader that stays missing.
-func isRoutine(msg string, args []any) bool {
+// isRoutine matches the warnings that a healthy first election, join or handover can cause.
+// The node has its own warning for a leader that stays missing.
+func (l raftLog) isRoutine(msg string, args []any) bool {
 	switch msg {
 	case "failed to get previous log", "appendEntries rejected, sending older logs", "no known peers, aborting election",
 		"not part of stable configuration, aborting election", "Election timeout reached, restarting election", "duplicate requestVote from":
@@ -94,7 +95,7 @@ func isRoutine(msg string, args []any) bool {
 		return len(args) > 0 && fmt.Sprint(args[len(args)-1]) == raft.ErrLogNotFound.Error()
 	case "refused a connection":
 		refused, ok := args[len(args)-1].(*wire.Refused)
-		return ok && refused.Code == wire.CodeNotMember
+		return ok && (refused.Code == wire.CodeNotMember || l.seats && refused.Code == wire.CodeOtherIncarnation)
 	}
 	return strings.HasPrefix(msg, "rejecting vote request") || strings.HasPrefix(msg, "rejecting pre-vote request")
 }
@@ -109,7 +110,7 @@ func (l raftLog) say(level hclog.Level, msg string, args []any) {
 	if l.ctx.Err() != nil && level == hclog.Error || absences[msg] {
 		level = hclog.Debug
 	}
-	if level >= hclog.Warn && isRoutine(msg, args) {
+	if level >= hclog.Warn && l.isRoutine(msg, args) {
 		level = hclog.Info
 	}
 	if level > hclog.Debug {
@@ -124,15 +125,15 @@ func (l raftLog) say(level hclog.Level, msg string, args []any) {
 }
 
 func (l raftLog) With(args ...any) hclog.Logger {
-	return raftLog{l.Logger.With(args...), l.ctx, l.repeats}
+	return raftLog{l.Logger.With(args...), l.ctx, l.repeats, l.seats}
 }
 
 func (l raftLog) Named(name string) hclog.Logger {
-	return raftLog{l.Logger.Named(name), l.ctx, l.repeats}
+	return raftLog{l.Logger.Named(name), l.ctx, l.repeats, l.seats}
 }
 
 func (l raftLog) ResetNamed(name string) hclog.Logger {
-	return raftLog{l.Logger.ResetNamed(name), l.ctx, l.repeats}
+	return raftLog{l.Logger.ResetNamed(name), l.ctx, l.repeats, l.seats}
 }
 
 // A message that keeps repeating within repeatPause is logged freeRepeats times, and then the

@@ -64,7 +64,7 @@ func TestRaftRepeatsItself(t *testing.T) {
 func TestRaftLogLevels(t *testing.T) {
 	var text bytes.Buffer
 	ctx, stop := context.WithCancel(context.Background())
-	l := raftLog{logTo(&text, true), ctx, &repeats{}}
+	l := raftLog{logTo(&text, true), ctx, &repeats{}, false}
 	l.Error("failed to heartbeat to", "peer", "n3")
 	l.Warn("failed to contact", "server-id", "n3")
 	l.Error("failed to take snapshot", "error", errors.New("disk full"))
