@@ -44,6 +44,9 @@ type dialer interface {
 // The lifeline never takes the holder's lock, which a preempted goroutine may hold. It only
 // moves the fences of open gates, and cancels the contexts of closed ones. Losses and
 // resumptions are left to the keeper.
+//
+// It must allocate little, so that it does not start a garbage collection. The collector's own
+// goroutine can be stranded in the run queue, and allocations then block until it runs.
 type lifeline struct {
 	holder   *Holder
 	dialer   dialer               // nil if the lifeline only cancels contexts
@@ -187,7 +190,8 @@ func (f *lifeline) needed() bool {
 }
 
 // wait waits for the next tick. It fails once the watchdog is quiet again.
-func (f *lifeline) wait() error {
+func (f *lifeline) wait(timeout *time.Timer) error {
+	timeout.Reset(f.holder.cadence.period)
 	f.waiting.Add(1)
 	defer f.waiting.Add(-1)
 	select {
@@ -195,7 +199,7 @@ func (f *lifeline) wait() error {
 		return nil
 	case <-f.holder.life.Done():
 		return ErrClosed
-	case <-time.After(f.holder.cadence.period):
+	case <-timeout.C:
 		return os.ErrDeadlineExceeded
 	}
 }
@@ -209,7 +213,9 @@ func (f *lifeline) progress() {
 // runLine renews over a new line, until that fails, a newer one is open, or the congestion is over.
 func (f *lifeline) runLine() {
 	f.progress()
-	line, err := f.dialer.Dial(time.Now().Add(f.holder.cadence.period), f.wait)
+	timeout := time.NewTimer(f.holder.cadence.period)
+	wait := func() error { return f.wait(timeout) }
+	line, err := f.dialer.Dial(time.Now().Add(f.holder.cadence.period), wait)
 	if err != nil {
 		return
 	}
@@ -221,7 +227,7 @@ func (f *lifeline) runLine() {
 		// must not renew a lease that was given up long before.
 		deadline := time.Now().Add(f.holder.cadence.period)
 		batch := f.overdue(mostInLine)
-		if len(batch) == 0 && f.wait() != nil {
+		if len(batch) == 0 && wait() != nil {
 			return
 		}
 		if len(batch) > 0 && !f.renew(line, batch, deadline) {

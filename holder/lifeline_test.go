@@ -135,6 +135,17 @@ func TestLifelineKeepsALeaseAndThenRests(t *testing.T) {
 	})
 }
 
+func TestWaitingLineAllocatesNothing(t *testing.T) {
+	withLifeline(t, func(t *testing.T, _ *starvedStore, l *Lease) {
+		f := &lifeline{holder: l.holder, ticks: make(chan struct{})}
+		close(f.ticks)
+		timeout := time.NewTimer(time.Hour)
+		if n := testing.AllocsPerRun(100, func() { _ = f.wait(timeout) }); n > 0 {
+			t.Errorf("a wait allocates %v times", n)
+		}
+	})
+}
+
 func TestLifelineKeepsManyLeases(t *testing.T) {
 	withLifeline(t, func(t *testing.T, s *starvedStore, l *Lease) {
 		keys := make([]string, mostScanned+1)

@@ -42,6 +42,9 @@ type sample struct {
 // Measure yields, and records how long it waited. It returns false immediately if another
 // call is still waiting.
 func (p *Probe) Measure() bool {
+	if p.began.Load() != nil { // a starved process must not allocate for nothing
+		return false
+	}
 	began := time.Now()
 	if !p.began.CompareAndSwap(nil, &began) {
 		return false

@@ -6,6 +6,10 @@ import (
 	"time"
 )
 
+// lineBytes is the first size of a line's read buffer. A starved process opens many lines, and
+// must avoid garbage collections.
+const lineBytes = 512
+
 // A Line is the calling end of a connection that has no goroutines: the caller writes and
 // reads. It does not respond to pings, so the node closes it after 5 s without a call. A
 // Line is not safe for concurrent use, and must be closed after an error.
@@ -17,7 +21,7 @@ type Line struct {
 
 // NewLine takes over a connection whose hellos have been exchanged.
 func NewLine(conn net.Conn) *Line {
-	return &Line{conn: conn, frames: newFrameReader(conn, MaxAnswer, func() {}, nil)}
+	return &Line{conn: conn, frames: &frameReader{from: conn, most: MaxAnswer, heard: func() {}, buf: make([]byte, lineBytes)}}
 }
 
 // Call sends a request and returns the response, which is valid until the next call.
