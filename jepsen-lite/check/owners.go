@@ -302,7 +302,7 @@ func (f *Finding) rising(key string, spans []grantSpan) {
 			f.violate(Violation{
 				Rule: "S2", Claim: ClaimB, Key: key,
 				Sentence: fmt.Sprintf("the epoch of %s did not rise: %s had epoch %d by %s, and then %s, from %s on, epoch %d",
-					key, cmp.Or(highest.owner, "somebody"), highest.epoch, at(highest.done), cmp.Or(s.owner, "somebody"), at(s.call), s.epoch),
+					key, cmp.Or(highest.owner, "one request"), highest.epoch, at(highest.done), cmp.Or(s.owner, "a later request"), at(s.call), s.epoch),
 			}, highest.event, s.event)
 		}
 	}

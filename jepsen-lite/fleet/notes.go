@@ -82,7 +82,7 @@ func (a *Arena) noteUntested(p *plan.Plan) {
 		if why == "" && !slices.Contains(a.kinds, kind) {
 			why = "not selected by --faults or Config.Faults"
 		} else if why == "" && !slices.Contains(p.Needs(), kind) {
-			why = "this seed does not inject them at random moments. Other seeds select other kinds: use --runs"
+			why = "this seed does not inject them at random moments, although its scenarios may use them. Use --runs for more seeds"
 		}
 		missing[why] = append(missing[why], kind)
 	}
