@@ -41,7 +41,7 @@ func (r replica) Restore(source io.ReadCloser) error {
 		return err
 	}
 	if wait := r.node.restoreWait(); wait > 0 {
-		r.node.log.Warn("restored from a backup; no key is granted until the previous cluster's leases have expired", "at_most", wait.Round(time.Second))
+		r.node.log.Warn("restored from a backup or recovered; no key is granted until the previous cluster's leases have expired", "at_most", wait.Round(time.Second))
 	}
 	return nil
 }

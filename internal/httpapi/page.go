@@ -210,7 +210,7 @@ func (v *pageView) summarize(notReady error, restoreWait time.Duration) {
 		return
 	}
 	if restoreWait > 0 {
-		v.report("bad", fmt.Sprintf("Restored from a backup: no key is granted for another %v", restoreWait.Round(time.Second)), "Leases of the previous cluster may be valid until then.")
+		v.report("bad", fmt.Sprintf("Restored or recovered: no key is granted for another %v", restoreWait.Round(time.Second)), "Leases of the previous cluster may be valid until then.")
 	}
 	if s.KeyQuota > 0 && s.Records >= s.KeyQuota {
 		v.report("bad", "The key quota is reached", "New keys are refused. See 'tenure help prune'.")
