@@ -254,7 +254,8 @@ func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, r
 	if t.config.Responded != nil {
 		t.config.Responded(id)
 	}
-	t.quiet.extend(id, t.config.QuietFor-time.Since(began))
+	// Raft records the contact only after Stored, so heartbeats must continue until then.
+	defer func() { t.quiet.extend(id, t.config.QuietFor-time.Since(began)) }()
 	if tries == 1 && req.PrevLogEntry+uint64(len(req.Entries)) >= req.LeaderCommitIndex {
 		t.current.Store(id, time.Now())
 	}
