@@ -54,14 +54,17 @@ func (b *binding) Value(key any) any {
 // String keeps package fmt from reading fields that other goroutines write.
 func (b *binding) String() string { return fmt.Sprint(b.Context) }
 
-// check cancels b if the gate has closed. It does not rely on the goroutine that is ending
-// the lease's contexts, which may have been preempted.
+// check cancels b if the gate has closed. That also holds if the goroutine that is ending
+// the lease's contexts has been preempted.
 func (b *binding) check() {
 	if b.Context.Err() != nil {
 		return
 	}
-	if b.parent.Err() == context.Canceled { // the context of an outer lock checks its own gate
-		b.cancel(context.Cause(b.parent))
+	if err := b.parent.Err(); err != nil { // the context of an outer lock checks its own gate
+		cause := context.Cause(b.parent) // waits until the parent's canceller has reached b
+		if err == context.Canceled {
+			b.cancel(cause)
+		}
 	}
 	if cause := b.to.check(); cause != nil {
 		b.cancel(cause)

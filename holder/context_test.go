@@ -140,7 +140,7 @@ type halfCancelled struct{ context.Context }
 
 func (halfCancelled) Err() error { return context.Canceled }
 
-func TestInnerContextDoesNotWaitForTheOuterCanceller(t *testing.T) {
+func TestInnerContextEndsWithTheOuterError(t *testing.T) {
 	if withLease(halfCancelled{t.Context()}, unkeptLease(t)).Err() == nil {
 		t.Error("the inner context is live")
 	}
