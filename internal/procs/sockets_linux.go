@@ -60,16 +60,23 @@ func FindSocket(local, remote netip.AddrPort) Socket {
 
 // searchTable takes milliseconds, but also works on kernels without sock_diag.
 func searchTable(local, remote netip.AddrPort) Socket {
-	from, to := fmt.Sprintf(":%04X", local.Port()), fmt.Sprintf(":%04X", remote.Port())
+	ports := [2]string{strconv.Itoa(int(local.Port())), strconv.Itoa(int(remote.Port()))}
 	for range 3 { // a read can skip rows while other sockets close
-		for _, row := range tcpRows() {
-			if strings.HasSuffix(row[localColumn], from) && strings.HasSuffix(row[remoteColumn], to) {
-				return Socket(row[inodeColumn])
-			}
+		if s, ok := socketsByPorts()[ports]; ok {
+			return s
 		}
 	}
 	return ""
 }
+
+// socketsByPorts returns the TCP sockets by their local and remote ports.
+var socketsByPorts = Share(func() map[[2]string]Socket {
+	sockets := make(map[[2]string]Socket)
+	for _, row := range tcpRows() {
+		sockets[[2]string{portOf(row[localColumn]), portOf(row[remoteColumn])}] = Socket(row[inodeColumn])
+	}
+	return sockets
+})
 
 func tcpRows() (rows [][]string) {
 	for _, table := range []string{"/proc/net/tcp", "/proc/net/tcp6"} {

@@ -218,6 +218,7 @@ const (
 func (a *Arena) makeReplicas(addrs []string) ([]Replica, error) {
 	c, relays := a.cfg, a.relays
 	replicas := make([]Replica, c.Replicas)
+	identify := a.identifier()
 	for i := range replicas {
 		name, r := plan.ReplicaName(i), &replicas[i]
 		*r = Replica{
@@ -231,7 +232,7 @@ func (a *Arena) makeReplicas(addrs []string) ([]Replica, error) {
 		}
 		relays.Place(name, r.Listen...)
 		for port := range r.Listen {
-			front, err := relays.Front(name, port, a.identify)
+			front, err := relays.Front(name, port, identify)
 			if err != nil {
 				return nil, err
 			}

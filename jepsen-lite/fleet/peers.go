@@ -24,15 +24,23 @@ func (a *Arena) processesOf(name string) procs.IDs {
 	return nil
 }
 
-// identify returns the replica that has opened a connection to an advertised address, or "".
-func (a *Arena) identify(caller, front netip.AddrPort) string {
-	socket := procs.FindSocket(caller, front)
-	for i := range a.cfg.Replicas {
-		if name := plan.ReplicaName(i); a.processesOf(name).Sockets()[socket] {
-			return name
+// identifier returns a function that names the replica that has opened a connection to an
+// advertised address. For any other caller, that function returns "".
+func (a *Arena) identifier() func(caller, front netip.AddrPort) string {
+	owners := procs.Share(func() map[procs.Socket]string {
+		found := make(map[procs.Socket]string)
+		for i := range a.cfg.Replicas {
+			name := plan.ReplicaName(i)
+			for socket := range a.processesOf(name).Sockets() {
+				found[socket] = name
+			}
 		}
+		return found
+	})
+	return func(caller, front netip.AddrPort) string {
+		socket := procs.FindSocket(caller, front)
+		return owners()[socket]
 	}
-	return ""
 }
 
 // peerLinks returns the links between some replicas on which a relay has carried a connection.
