@@ -335,10 +335,12 @@ func TestSweepOfHistoryStopsAtEveryObject(t *testing.T) {
 			store, _ := chronicle(t, b)
 			time.Sleep(2 * retention)
 			more = durable.New(&slowDeletes{b, deletions}).Sweep(t.Context()) != nil
+			must(t, store.SetRetention(t.Context(), nil, "", 10*retention)) // History hides what has expired
 			for p, err := range store.History(t.Context(), "k") {
 				must(t, err)
 				must(t, errorOf(exportAt(t, store, p)))
 			}
+			must(t, store.SetRetention(t.Context(), nil, "", retention))
 			must(t, store.Sweep(t.Context()))
 			if len(atticObjects(t, b)) > 0 {
 				t.Errorf("%v remain", atticObjects(t, b))
