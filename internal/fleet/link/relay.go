@@ -87,7 +87,8 @@ func join(ctx context.Context, a, b net.Conn) {
 	context.AfterFunc(ctx, func() { _ = a.Close() })
 	context.AfterFunc(ctx, func() { _ = b.Close() })
 	pass := func(to, from net.Conn) {
-		_, err := io.Copy(to, from)
+		// The wrappers prevent a splice, whose pipes would stay open until a garbage collection.
+		_, err := io.Copy(struct{ io.Writer }{to}, struct{ io.Reader }{from})
 		if err == nil {
 			err = CloseWrite(to)
 		}
