@@ -224,7 +224,9 @@ func TestBatchesRepeatsAndCancellation(t *testing.T) {
 			}
 			return errors.Join(once.Schedule(tx, "", time.Now().Add(time.Hour), 0), daily.Schedule(tx, "", time.Now().Add(24*time.Hour), 0))
 		}))
-		time.Sleep(100 * time.Millisecond)
+		// The hint precedes the commit. An alarm in between finds no job, and waits until it can
+		// remove that hint. The batches themselves must not wait for a hint each.
+		time.Sleep(tenure.MinTTL + 50*time.Millisecond)
 		r.want("batch", batch.Load(), 70)
 		r.ok(r.write(func(tx *sql.Tx) error { return once.Cancel(tx, "") }))
 		began := time.Now()
