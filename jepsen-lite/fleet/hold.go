@@ -169,7 +169,7 @@ func (t *attempt) holdInRelay(ctx context.Context, w way, forwarders []Replica) 
 	if t.scenario == plan.Overlap { // which needs a held write for as many keys as possible
 		tr = t.trapWrites(requests)
 	} else {
-		tr = t.setTrap(requests, requests)
+		tr = t.trapFromWrite(requests)
 	}
 	tr.closeWithin(ctx, t.recognitionTime())
 	h.release = t.healOnce(t.record(plan.Partition, requests), func(ctx context.Context) error {

@@ -154,10 +154,10 @@ func (t *attempt) holdResponses(ctx context.Context, atValue bool) (*stream, err
 		return nil, err
 	}
 	if atValue {
-		t.setTrap(links(servers, self), links(self, servers)).closeWithin(ctx, t.recognitionTime())
+		t.trapAfterWrite(links(self, servers), links(servers, self)).closeWithin(ctx, t.recognitionTime())
 	} else {
 		nemesis.Sleep(ctx, time.Duration(t.rng.Int64N(int64(4*stepDelay))))
-		t.setTrap(links(servers, self), nil).close()
+		t.setTrap(links(servers, self)).close()
 	}
 	return writers, nil
 }

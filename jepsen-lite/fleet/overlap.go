@@ -34,7 +34,7 @@ func (t *attempt) overlap(ctx context.Context) error {
 		}
 		return t.wake(ctx, resume)
 	}
-	steps := t.setTrap(toStore, nil)
+	steps := t.setTrap(toStore)
 	if len(toStore) > 0 {
 		_, _, err = t.stagger(ctx, opened.through, owned[1:], toStore)
 		steps.close()

@@ -47,16 +47,36 @@ func (t *attempt) intercept(tr *trap, links []string, see func(conn, key string)
 	}
 }
 
-// setTrap sets a trap on the links in hold. It closes as soon as a message on a link in watch
-// contains the value of a write in flight.
-func (t *attempt) setTrap(hold, watch []string) *trap {
+// setTrap sets a trap that only its caller closes.
+func (t *attempt) setTrap(links []string) *trap {
 	tr := t.newTrap()
-	t.intercept(tr, watch, func(_, key string) {
+	t.intercept(tr, links, func(conn, key string) {
+		if tr.isClosed() {
+			tr.hold(conn, key)
+		}
+	})
+	return tr
+}
+
+// trapAfterWrite sets a trap on the responses that closes when a request contains a write's value.
+// It watches the requests only once the trap is set, so that no response can pass in between.
+func (t *attempt) trapAfterWrite(requests, responses []string) *trap {
+	tr := t.setTrap(responses)
+	t.intercept(tr, requests, func(_, key string) {
 		if key != "" {
 			tr.close()
 		}
 	})
-	t.intercept(tr, hold, func(conn, key string) {
+	return tr
+}
+
+// trapFromWrite sets a trap that closes at the first message with a write's value, and holds it.
+func (t *attempt) trapFromWrite(links []string) *trap {
+	tr := t.newTrap()
+	t.intercept(tr, links, func(conn, key string) {
+		if key != "" {
+			tr.close()
+		}
 		if tr.isClosed() {
 			tr.hold(conn, key)
 		}
