@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"example.com/tenure/fleet"
+	"example.com/tenure/internal/wire/wiretest"
 )
 
 // The HTTP/2 transport waits for a blocked Read of the request body before it ends a stream.
@@ -27,6 +28,7 @@ func TestUnfinishedUploadOverHTTP2(t *testing.T) {
 		}, 200},
 	} {
 		t.Run(name, func(t *testing.T) {
+			wiretest.IsolateHTTP2(t)
 			var h2 http.Protocols
 			h2.SetUnencryptedHTTP2(true)
 			inWorld(t, 1, 1, asIs, func(w *world, all []*replica) {

@@ -92,6 +92,7 @@ func TestHandlerExtendsItsDeadlines(t *testing.T) {
 		for name, handler := range handlers {
 			for _, extends := range []bool{true, false} {
 				t.Run(fmt.Sprint(variant, " ", name, " extends=", extends), func(t *testing.T) {
+					wiretest.IsolateHTTP2(t)
 					synctest.Test(t, func(t *testing.T) {
 						s, _ := withTimeouts(t, v.protocols, func(h http.Handler) http.Handler {
 							if v.limited {
