@@ -25,6 +25,8 @@ func fromServer(t reflect.Type) bool {
 	switch t.String() {
 	case "*http.body", "*http.expectContinueReader", "*http.http2requestBody", "*http.response", "*http.http2responseWriter":
 		return true
+	case "*http2.requestBody", "http.http2ResponseWriter": // since Go 1.27
+		return true
 	}
 	return false
 }

@@ -10,7 +10,6 @@ import (
 	"net/url"
 	"strconv"
 	"strings"
-	"sync/atomic"
 
 	"example.com/tenure/internal/fleet/link"
 )
@@ -170,7 +169,7 @@ func (p *Proxy) restore(arrived *http.Request) (*http.Request, origin) {
 		return r, origin{}
 	}
 	if r.Header["Expect"] != nil && hasBody(r) {
-		r.Body = &expectedBody{ReadCloser: r.Body}
+		r = expectBody(r)
 	}
 	o := origin{present: true}
 	var repeats map[string]int
@@ -232,25 +231,6 @@ func (p *Proxy) restoreCertificates(r, arrived *http.Request, key, value string)
 	} else if len(certs) > 0 {
 		r.TLS.VerifiedChains = append(r.TLS.VerifiedChains, certs)
 	}
-}
-
-// An expectedBody is a body that the sender holds back until its first Read.
-type expectedBody struct {
-	io.ReadCloser
-	requested atomic.Bool
-}
-
-func (b *expectedBody) Read(p []byte) (int, error) {
-	b.requested.Store(true)
-	return b.ReadCloser.Read(p)
-}
-
-// Close requests the body first, because the server's Close waits for it.
-func (b *expectedBody) Close() error {
-	if !b.requested.Load() {
-		_, _ = b.Read(make([]byte, 1))
-	}
-	return b.ReadCloser.Close()
 }
 
 // Fail sends an error response.

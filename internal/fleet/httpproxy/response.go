@@ -227,6 +227,9 @@ func (a *Response) send(next func() error) error {
 		}
 		_ = a.SetWriteDeadline(a.end)
 	})()
+	if !a.streams && a.closes {
+		a.exchange.requestBody()
+	}
 	a.sign(false)
 	a.release()
 	return next()

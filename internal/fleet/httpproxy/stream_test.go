@@ -4,12 +4,15 @@ import (
 	"bufio"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httptrace"
+	"net/textproto"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -76,6 +79,57 @@ func TestFullDuplex(t *testing.T) {
 		say.Close()
 		if _, err := replies.ReadByte(); err != io.EOF {
 			t.Errorf("the response ended with %v", err)
+		}
+	}
+}
+
+// A firstStatus is middleware that takes any status for the final one.
+type firstStatus struct {
+	http.ResponseWriter
+	sent bool
+}
+
+func (w *firstStatus) Unwrap() http.ResponseWriter { return w.ResponseWriter }
+
+func (w *firstStatus) WriteHeader(status int) {
+	if !w.sent {
+		w.ResponseWriter.WriteHeader(status)
+	}
+	w.sent = true
+}
+
+func TestUploadIsRequestedBeforeTheResponseStarts(t *testing.T) {
+	const size = 2 << 20
+	for _, wrap := range []bool{false, true} {
+		var requests atomic.Int32
+		trace := &httptrace.ClientTrace{Got1xxResponse: func(int, textproto.MIMEHeader) error {
+			requests.Add(1)
+			return nil
+		}}
+		counting := scenario{
+			middleware: func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+				r = r.WithContext(httptrace.WithClientTrace(r.Context(), trace))
+				r.Body = http.MaxBytesReader(w, r.Body, size)
+				next.ServeHTTP(&firstStatus{ResponseWriter: w}, r)
+			},
+			serve: func(w http.ResponseWriter, r *http.Request) error {
+				w.WriteHeader(http.StatusAccepted)
+				http.NewResponseController(w).Flush()
+				n, err := io.Copy(io.Discard, r.Body)
+				fmt.Fprint(w, n, err)
+				return nil
+			},
+		}
+		s := newService(t)
+		s.routes = counting.handler
+		if wrap {
+			s.routes = func(r *replica) http.Handler { return r.Wrap(counting.handler(r)) }
+		}
+		_, entry := s.start()
+		s.want(s.send("POST", entry.url(), ""), "202 0 <nil>") // the entry learns that the owner supports Expect
+		s.want(s.send("POST", entry.url(), strings.Repeat("x", size)), fmt.Sprint("202 ", size, " <nil>"))
+		if got := requests.Load(); got != 1 {
+			t.Errorf("with Wrap %t, the owner sent status 100 %d times, want once", wrap, got)
 		}
 	}
 }
