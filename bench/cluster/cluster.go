@@ -4,13 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
-	"net"
 	"os"
 	"path/filepath"
-	"strconv"
 	"sync"
 	"time"
+
+	"example.com/tenure/internal/freeport"
 )
 
 // Size is how many servers a cluster has.
@@ -59,29 +58,10 @@ func Start(ctx context.Context, kind, dir, logs string) (*Cluster, error) {
 	return c, nil
 }
 
-// Ports are chosen below those that systems give to the near ends of
-// connections, so that none is taken while its server is down.
-const (
-	firstPort = 11_000
-	ports     = 18_000
-	tries     = 1000
-)
-
-// FreeAddrs returns addresses at which nothing listens.
+// FreeAddrs returns addresses at which nothing listens. They stay reserved until the process exits.
 func FreeAddrs(n int) (addrs []string, err error) {
-	for range tries {
-		addr := net.JoinHostPort("127.0.0.1", strconv.Itoa(firstPort+rand.IntN(ports)))
-		l, failed := net.Listen("tcp", addr)
-		if failed != nil {
-			err = failed
-			continue
-		}
-		defer l.Close()
-		if addrs = append(addrs, addr); len(addrs) == n {
-			return addrs, nil
-		}
-	}
-	return nil, err
+	addrs, _, err = freeport.Take(n)
+	return addrs, err
 }
 
 // poll is how often a cluster is looked at that is waited for.
