@@ -19,8 +19,7 @@ const smallBody = 4 << 10
 func hasBody(r *http.Request) bool { return r.Body != nil && r.Body != http.NoBody }
 
 // fromServer reports whether a body or response writer comes straight from
-// net/http's server, so that no middleware can be rewriting its bytes. A wrong
-// "no" only costs extra checks.
+// net/http's server, so that no middleware can be rewriting its bytes.
 func fromServer(t reflect.Type) bool {
 	switch t.String() {
 	case "*http.body", "*http.expectContinueReader", "*http.http2requestBody", "*http.response", "*http.http2responseWriter":

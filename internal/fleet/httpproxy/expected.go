@@ -11,15 +11,17 @@ import (
 // An expectedBody is a body that the sender holds back until its first Read.
 type expectedBody struct {
 	io.ReadCloser
-	requested atomic.Bool
+	requested atomic.Bool // a Read has begun
+	received  atomic.Bool // a Read has returned, so the server has sent status 100
 }
 
 func (b *expectedBody) Read(p []byte) (int, error) {
 	b.requested.Store(true)
+	defer b.received.Store(true)
 	return b.ReadCloser.Read(p)
 }
 
-// Close requests the body first, because the server's Close waits for it.
+// Close requests the body first, because the server's Close waits for it before Go 1.27.
 func (b *expectedBody) Close() error {
 	if !b.requested.Load() {
 		_, _ = b.Read(make([]byte, 1))
@@ -27,7 +29,7 @@ func (b *expectedBody) Close() error {
 	return b.ReadCloser.Close()
 }
 
-// expectedKey is the context key of an expectedBody, which middleware inside [Proxy.Wrap] may hide.
+// expectedKey is the context key of an expectedBody. Middleware inside [Proxy.Wrap] may replace Request.Body.
 type expectedKey struct{}
 
 // expectBody returns a copy of r with an expectedBody.
@@ -38,11 +40,11 @@ func expectBody(r *http.Request) *http.Request {
 	return r
 }
 
-// requestBody sends status 100 if the sender still holds the body back. Since Go 1.27, a
+// sendContinue sends status 100 if the sender may still hold the body back. Since Go 1.27, a
 // handler cannot read that body if its response has started without this status.
-func (x *Exchange) requestBody() {
+func (x *Exchange) sendContinue() {
 	body, ok := x.r.Context().Value(expectedKey{}).(*expectedBody)
-	if !ok {
+	if !ok || body.received.Load() {
 		return
 	}
 	w := x.w
@@ -53,7 +55,5 @@ func (x *Exchange) requestBody() {
 		}
 		w = wrapper.Unwrap()
 	}
-	if !body.requested.Swap(true) {
-		w.WriteHeader(http.StatusContinue)
-	}
+	w.WriteHeader(http.StatusContinue)
 }

@@ -228,7 +228,7 @@ func (a *Response) send(next func() error) error {
 		_ = a.SetWriteDeadline(a.end)
 	})()
 	if !a.streams && a.closes {
-		a.exchange.requestBody()
+		a.exchange.sendContinue()
 	}
 	a.sign(false)
 	a.release()
