@@ -80,7 +80,9 @@ func (f *finder) checkReach(ctx context.Context) {
 	voters := pool.Addrs()
 	var found wire.Identity
 	err := pool.Ask(attempt, voters[rand.IntN(len(voters))], wire.OpReach, f.cfg.Node.Advertise, &found)
-	f.reached.Store(err == nil && found.Incarnation == f.node.Load().Status().Incarnation)
+	if err == nil && found.Incarnation == f.node.Load().Status().Incarnation {
+		f.reached.Store(true)
+	}
 }
 
 func (f *finder) complain(connected bool) {
