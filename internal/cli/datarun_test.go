@@ -248,13 +248,15 @@ func TestRunModel(t *testing.T) {
 
 func TestRunModelWithAKillAtEveryStep(t *testing.T) {
 	longtest.Require(t)
-	const steps = 30
-	for killAt := 1; killAt <= steps; killAt++ {
-		t.Run(fmt.Sprint(killAt), func(t *testing.T) {
-			if runModelScenario(newBookshop(t), killAt) && killAt == steps {
-				t.Errorf("a command has more than %d steps", steps)
-			}
-		})
+	// The number of steps varies with timing, so the test goes on until no command is killed.
+	const usualSteps, maxSteps = 30, 100
+	killed := false
+	for killAt := 1; killAt <= usualSteps || killed; killAt++ {
+		if killAt > maxSteps {
+			t.Fatalf("a command has more than %d steps", maxSteps)
+		}
+		killed = false
+		t.Run(fmt.Sprint(killAt), func(t *testing.T) { killed = runModelScenario(newBookshop(t), killAt) })
 	}
 }
 
