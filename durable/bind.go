@@ -38,7 +38,8 @@ type Cluster interface {
 // A clone made by other means, such as cp or pg_dump, has the same identity and passes.
 //
 // Bind and [Store.WatchBinding] also read the replicas' clocks. If this host's clock is behind
-// them, the Store records their time for each change in the next 10 minutes.
+// them, the Store records their time for each change in the next 10 minutes. If all of them are
+// behind the last sweep, it stores the difference, so that those changes do not expire early.
 func (s *Store) Bind(ctx context.Context, cluster Cluster, fleet string) error {
 	b := binding{s, cluster, keys.Fleet(fleet)}
 	err := b.validate()

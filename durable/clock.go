@@ -29,20 +29,42 @@ func (b binding) compareClocks(ctx context.Context) error {
 	}
 	s := b.store
 	s.floor.CompareAndSwap(nil, &sighting{s.now(), time.Now()})
-	slices.SortFunc(readings, func(a, b clocks.Reading) int { return a.Time.Compare(b.Time) })
-	previous := s.readings.Swap(&readings)
-	if len(readings) == 0 {
+	if len(readings) > 0 {
+		earliest := slices.MinFunc(readings, func(a, b clocks.Reading) int { return a.Time.Compare(b.Time) })
+		s.floor.Store(&sighting{earliest.Time, time.Now()})
+	}
+	_ = s.recordSetback(ctx) // a full store must not fail Bind, and the next call tries again
+	return nil
+}
+
+// recordSetback stores by how much the time of new changes has fallen behind the last sweep's
+// clock. The correction is then a leap, even if no sweep runs before it.
+func (s *Store) recordSetback(ctx context.Context) error {
+	if known := s.backend.stats.lastSweep.Load(); known != nil && known.unmeasured(s.stamp()) >= -clocks.Slack {
 		return nil
 	}
-	s.floor.Store(&sighting{readings[0].Time, time.Now()})
-	for _, r := range readings {
-		// A reading in the first listing may be this host's own, from before a reboot.
-		isNew := previous != nil && !slices.Contains(*previous, r)
-		if (isNew || slices.ContainsFunc(readings, r.Overlaps)) && r.Host != clocks.Host() && r.Confirms(s.now()) {
-			s.witness.Store(&sighting{r.Time, time.Now()})
-		}
+	last, err := s.readSweep(ctx)
+	lag := -last.unmeasured(s.stamp())
+	if err != nil || lag <= clocks.Slack {
+		return err
 	}
-	return nil
+	_, err = updateRecord(ctx, s.at(sweepID), func(r *sweepRecord) error {
+		if !r.Finished.Equal(last.Finished) {
+			return errUnchanged // the next call compares with the newer sweep
+		}
+		r.Setback = max(r.Setback, last.Setback+lag)
+		return nil
+	})
+	return err
+}
+
+// unmeasured returns the part of the time since the sweep that this process's monotonic clock has
+// not measured. It is negative if the wall clock has gone back, and 0 before the first sweep.
+func (r *sweepRecord) unmeasured(now time.Time) time.Duration {
+	if r.Finished.IsZero() {
+		return 0
+	}
+	return now.Sub(r.Finished.Add(time.Since(r.seen) - r.Setback))
 }
 
 // fleetTime returns what the fleet's earliest clock shows, unless that was read more than Slack ago.
@@ -64,55 +86,38 @@ func (s *Store) stamp() time.Time {
 	return now
 }
 
-// A leap is time that passed before a sweep, according to nothing but that host's wall clock.
-// All its replicas may have been stopped for that long, or the clock may be wrong.
+// A leap is time that passed before a sweep, according to nothing but wall clocks. The replicas
+// may have been stopped for that long, or a clock may be ahead, or it may have been behind.
 type leap struct {
 	To     time.Time     `json:"to"`
 	Length time.Duration `json:"length"`
-	// Returns is true if it undoes a setback. The changes since then may have times that are too
-	// early, so it counts even if the clock is now confirmed.
-	Returns bool `json:"returns,omitempty"`
 }
 
 // A cautiousClock decides what can be deleted. It ignores later steps of the wall clock.
 type cautiousClock struct {
 	sighting
-	leaps   []leap
-	setback time.Duration // how far a sweep's time went back, until a leap undoes that
+	leaps []leap
 }
 
-// readClock compares the wall clock with the last sweep's, the fleet's and another host's.
+// readClock compares the wall clock with the last sweep's and the fleet's.
 func (s *Store) readClock(ctx context.Context) (cautiousClock, error) {
 	last, err := s.readSweep(ctx)
 	now := s.now().Round(0)
-	c := cautiousClock{sighting: sighting{now, time.Now()}, setback: last.Setback}
+	c := cautiousClock{sighting: sighting{now, time.Now()}}
 	if err != nil {
 		return c, err
 	}
-	latest := leap{To: now.UTC()}
-	if !last.Finished.IsZero() {
-		latest.Length = now.Sub(last.Finished) - time.Since(last.seen)
-	}
-	switch {
-	case latest.Length < -clocks.Slack:
-		c.setback = -latest.Length
-	case c.setback > 0 && latest.Length > max(c.setback/2, clocks.Slack):
-		latest.Returns = true
-		c.setback = 0
-	}
+	latest := leap{To: now.UTC(), Length: last.unmeasured(now)}
 	if floor, ok := s.fleetTime(); ok {
 		latest.Length = max(latest.Length, now.Sub(floor))
 	}
 	c.leaps = slices.DeleteFunc(slices.Clone(last.Leaps), func(l leap) bool {
 		undone := l.To.Sub(now) > l.Length/2
-		superseded := l.Length <= latest.Length && !l.Returns
+		superseded := l.Length <= latest.Length
 		return undone || superseded
 	})
 	if latest.Length > clocks.Slack {
 		c.leaps = append(c.leaps, latest)
-	}
-	if w := s.witness.Load(); w != nil && now.Sub(w.now()).Abs() <= clocks.Slack {
-		c.leaps = slices.DeleteFunc(c.leaps, func(l leap) bool { return !l.Returns })
 	}
 	return c, nil
 }

@@ -1,9 +1,11 @@
 package durable_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -75,10 +77,8 @@ func wantListed(t *testing.T, store *durable.Store) {
 }
 
 // publishClock adds the reading of a replica with a correct clock.
-func (s site) publishClock(host string) { s.publishUptime(host, 0) }
-
-func (s site) publishUptime(host string, uptime time.Duration) {
-	key := clocks.Reading{Time: time.Now(), Host: host, Uptime: uptime}.Key("shop", "r/"+host)
+func (s site) publishClock(host string) {
+	key := clocks.Reading{Time: time.Now(), Host: host}.Key("shop", "r/"+host)
 	_, err := s.holder.Acquire(s.t.Context(), key)
 	must(s.t, err)
 }
@@ -86,10 +86,17 @@ func (s site) publishUptime(host string, uptime time.Duration) {
 // witnessed returns a Store with a correct clock, which has seen a host publish the same time.
 func witnessed(t *testing.T, b durable.Backend, host string) *durable.Store {
 	ctx, store, cluster := t.Context(), durable.New(b), newSite(t)
+	defer cluster.holder.Close(ctx) // its renewals would slow virtual time down
 	must(t, store.Bind(ctx, cluster, "shop"))
 	cluster.publishClock(host)
 	must(t, store.Bind(ctx, cluster, "shop"))
 	return store
+}
+
+// bindAlone binds a Store like the only replica of a fleet.
+func bindAlone(t *testing.T, store *durable.Store) {
+	cluster := newSite(t)
+	must(t, errors.Join(store.Bind(t.Context(), cluster, "shop"), cluster.holder.Close(t.Context())))
 }
 
 func TestAFastClockDeletesNothing(t *testing.T) {
@@ -168,21 +175,77 @@ func TestAConfirmedCorrectionLosesNothing(t *testing.T) {
 	})
 }
 
-func TestARebootedHostDoesNotConfirmItself(t *testing.T) {
-	// This host's replica started either after the other reading, or before it.
-	for uptime, want := range map[time.Duration]string{time.Second: "history run copy", time.Hour: ""} {
-		synctest.Test(t, func(t *testing.T) {
-			ctx, b := t.Context(), sweptStore(t)
-			leaveTraces(t, durable.New(b))
-			time.Sleep(40 * day) // to the store, a fast clock looks the same
-			must(t, durable.New(b).Sweep(ctx))
-			store, cluster := durable.New(b), newSite(t)
-			cluster.publishUptime("other-boot", day)
-			time.Sleep(time.Minute)
-			cluster.publishUptime(clocks.Host(), uptime)
-			must(t, errors.Join(store.Bind(ctx, cluster, "shop"), store.Bind(ctx, cluster, "shop"), store.Sweep(ctx)))
-			wantTraces(t, b, want)
+func TestASlowClockLosesNothingWithoutASweep(t *testing.T) {
+	for name, c := range map[string]struct{ first, idle, lag time.Duration }{
+		"it has created the store":          {first: -40 * day, lag: 40 * day},
+		"it is behind the last sweep":       {lag: 40 * day},
+		"it is still after the last sweep":  {idle: 3 * day, lag: 2 * day},
+		"it is behind by a time zone":       {lag: 8 * time.Hour},
+		"it is slower than the first sweep": {first: -day, lag: 40 * day},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				ctx, b := t.Context(), memory()
+				first := onHost(b, c.first)
+				must(t, errors.Join(first.SetRetention(ctx, nil, "", week), first.SetKeepDeleted(ctx, nil, "", month), first.Sweep(ctx)))
+				time.Sleep(c.idle)
+				slow := onHost(b, -c.lag)
+				bindAlone(t, slow)
+				leaveTraces(t, slow)
+				expectWholePeriods(t, b, witnessed(t, b, "other"))
+			})
 		})
+	}
+}
+
+// expectWholePeriods sweeps new traces shortly before and after they expire.
+func expectWholePeriods(t *testing.T, b durable.Backend, store *durable.Store) {
+	t.Helper()
+	start := time.Now()
+	for _, step := range []struct {
+		age  time.Duration
+		want string
+	}{{0, "history run copy"}, {week - time.Hour, "history run copy"}, {week + time.Hour, "copy"}, {month - time.Hour, "copy"}, {month + time.Hour, ""}} {
+		time.Sleep(step.age - time.Since(start))
+		must(t, store.Sweep(t.Context()))
+		wantTraces(t, b, step.want)
+	}
+}
+
+func TestAStepBackBetweenSweepsLosesNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, cluster := sweptStore(t), newSite(t)
+		var offset atomic.Int64
+		store := durable.New(b)
+		store.SetClock(func() time.Time { return time.Now().Add(time.Duration(offset.Load())) })
+		must(t, errors.Join(store.Bind(t.Context(), cluster, "shop"), cluster.holder.Close(t.Context())))
+		watching, stop := context.WithCancel(t.Context())
+		go store.WatchBinding(watching, cluster, "shop")
+
+		offset.Store(int64(-40 * day))
+		time.Sleep(clocks.Slack + time.Minute)
+		leaveTraces(t, store)
+		offset.Store(0)
+		stop()
+		expectWholePeriods(t, b, store)
+	})
+}
+
+func TestACorrectedFastClockDelaysNoDeletion(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := sweptStore(t)
+		must(t, onHost(b, 40*day).Sweep(t.Context()))
+		store := durable.New(b)
+		bindAlone(t, store)
+		must(t, store.Sweep(t.Context()))
+		wantNoDelay(t, store)
+	})
+}
+
+func wantNoDelay(t *testing.T, store *durable.Store) {
+	t.Helper()
+	if delay, err := store.SweepDelay(t.Context()); delay != 0 || err != nil {
+		t.Errorf("the sweep's delay is %v, with error %v", delay, err)
 	}
 }
 
@@ -212,19 +275,17 @@ func TestASlowClockRecordsTheFleetsTime(t *testing.T) {
 		leaveTraces(t, slow)
 		must(t, durable.New(b).Sweep(ctx))
 		wantTraces(t, b, "history run copy")
+		wantNoDelay(t, slow)
 	})
 }
 
-func TestOnlyAnotherHostConfirmsAnOutage(t *testing.T) {
-	for host, want := range map[string]string{"other": "copy", clocks.Host(): "history run copy"} {
-		synctest.Test(t, func(t *testing.T) {
-			ctx, b := t.Context(), sweptStore(t)
-			leaveTraces(t, durable.New(b))
-			time.Sleep(2 * week)
-			must(t, witnessed(t, b, host).Sweep(ctx))
-			wantTraces(t, b, want)
-		})
-	}
+func TestAnOutageDelaysDeletionByOnePeriod(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := sweptStore(t)
+		leaveTraces(t, durable.New(b))
+		time.Sleep(40 * day)
+		expectWholePeriods(t, b, witnessed(t, b, "other"))
+	})
 }
 
 func TestTheFleetContradictsAFirstSweep(t *testing.T) {

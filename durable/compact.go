@@ -50,7 +50,7 @@ func (s *Store) Compact(ctx context.Context, cluster Cluster) error {
 	c := &compaction{binding: binding{s, cluster, keys.Fleet(id.Fleet)}}
 	if cluster != nil && s.now().Sub(last) > clocks.Slack {
 		limited, cancel := context.WithTimeout(ctx, clusterTimeout)
-		_ = c.compareClocks(limited) // without a witness, the next Sweep deletes less
+		_ = c.compareClocks(limited) // the next Sweep also compares with the last one's time
 		cancel()
 	}
 	c.connect = sync.OnceValue(func() error { return c.createHolder(ctx) })

@@ -11,7 +11,6 @@ import (
 	"example.com/tenure"
 	"example.com/tenure/holder"
 	"example.com/tenure/internal/clusterrecord"
-	"example.com/tenure/internal/fleet/clocks"
 )
 
 // A Store holds one log for each key. Any number of processes can share a backend. Its
@@ -26,12 +25,10 @@ import (
 type Store struct {
 	backend   *retryingBackend
 	buffers   *buffers
-	pinned    atomic.Pointer[string]           // the identity, once this Store has seen it
-	marks     atomic.Pointer[[]string]         // the cluster's, at the last Bind
-	retention atomic.Int64                     // at the last read of the identity
-	floor     atomic.Pointer[sighting]         // the earliest of the fleet's clocks; nil before Bind
-	witness   atomic.Pointer[sighting]         // another host's clock that has agreed with this one, or nil
-	readings  atomic.Pointer[[]clocks.Reading] // of the last listing; nil before the first
+	pinned    atomic.Pointer[string]   // the identity, once this Store has seen it
+	marks     atomic.Pointer[[]string] // the cluster's, at the last Bind
+	retention atomic.Int64             // at the last read of the identity
+	floor     atomic.Pointer[sighting] // the earliest of the fleet's clocks; nil before Bind
 	*callbacks
 	*recordPart
 }

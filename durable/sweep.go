@@ -32,7 +32,7 @@ type sweepRecord struct {
 	Finished     time.Time     `json:"finished"`
 	HistoryBytes int64         `json:"history_bytes,omitempty"`
 	Leaps        []leap        `json:"leaps,omitempty"`   // 0.6.0 ignores and drops them
-	Setback      time.Duration `json:"setback,omitempty"` // see cautiousClock
+	Setback      time.Duration `json:"setback,omitempty"` // see recordSetback
 
 	Cluster json.RawMessage `json:"cluster,omitempty"` // see clusterSlot
 
@@ -44,9 +44,8 @@ type sweepRecord struct {
 // skips keys in an unknown format. If some keys fail, it sweeps the others and reports the
 // first failure.
 //
-// It trusts this host's clock only if a replica on another host agrees, as read by [Store.Bind],
-// [Store.WatchBinding] or [Store.Compact]. Otherwise data stays longer, by the time between the
-// previous sweep and this Store's first reading of it.
+// It trusts only the time that this Store has measured since it first read the previous sweep's
+// record, as [Store.Bind] does. Data stays longer by the rest, because a wall clock may be wrong.
 //
 // It reads the head of every key that has a log, so run it about daily, on one replica.
 func (s *Store) Sweep(ctx context.Context) error {
@@ -93,7 +92,7 @@ func (s *Store) LastSweep(ctx context.Context) (time.Time, error) {
 }
 
 // SweepDelay returns by how much the last Sweep may have extended the periods of the history and of
-// kept copies, because it could not trust its host's clock. It is 0 if the Sweep trusted it.
+// kept copies, because it had not measured that time itself. It is 0 if it extended nothing.
 func (s *Store) SweepDelay(ctx context.Context) (delay time.Duration, err error) {
 	r, err := s.readSweep(ctx)
 	if err != nil {
@@ -113,7 +112,7 @@ func (s *Store) finishSweep(ctx context.Context, clock *cautiousClock, historyBy
 	journalErr := s.sweepJournal(ctx, s.expiryAt(clock.timeFor(id.Retention), id.Identity).cutoff)
 	now := clock.now().UTC()
 	leaps := slices.DeleteFunc(clock.leaps, func(l leap) bool { return now.Sub(l.To) >= max(id.Retention, id.KeepDeleted) })
-	return cmp.Or(journalErr, s.recordSweep(ctx, sweepRecord{Finished: now, HistoryBytes: historyBytes, Setback: clock.setback, Leaps: leaps, seen: time.Now()}))
+	return cmp.Or(journalErr, s.recordSweep(ctx, sweepRecord{Finished: now, HistoryBytes: historyBytes, Leaps: leaps, seen: time.Now()}))
 }
 
 func (s *Store) recordSweep(ctx context.Context, finished sweepRecord) error {

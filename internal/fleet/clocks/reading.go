@@ -78,10 +78,3 @@ func List(ctx context.Context, cluster keyspace.Lister, fleet keys.Fleet) (readi
 
 // Confirms reports whether a listed reading is within Slack of a time.
 func (r Reading) Confirms(now time.Time) bool { return now.Sub(r.Time).Abs() <= Slack }
-
-// Overlaps reports whether two readings agree, and their replicas ran on different hosts at the
-// same time. They then cannot be from two boots of one host.
-func (r Reading) Overlaps(other Reading) bool {
-	later := r.Time.Sub(other.Time)
-	return r.Host != other.Host && r.Confirms(other.Time) && later < r.Uptime && -later < other.Uptime
-}
