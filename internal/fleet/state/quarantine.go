@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"example.com/tenure"
+	"example.com/tenure/internal/fleet/clocks"
 	"example.com/tenure/internal/fleet/keys"
 	"example.com/tenure/internal/fleet/keyspace"
 	"example.com/tenure/internal/tenanterr"
@@ -191,7 +192,7 @@ func (t *Table) suspicion(name string, counts func(call string) bool, overdue bo
 			continue
 		}
 		s.Keys = append(s.Keys, e.Tenure)
-		if !counts(e.call) {
+		if !counts(e.call) || time.Until(e.began) > clocks.Slack { // a fast clock would prolong the quarantine
 			continue
 		}
 		number, needed := e.number, TrialsOf(e.call)

@@ -19,3 +19,16 @@ func TestRecentTrialDoesNotReviveAnOldOne(t *testing.T) {
 		t.Errorf("another job starts with %d crashes, want 1", got)
 	}
 }
+
+func TestFastClockProlongsNoQuarantine(t *testing.T) {
+	for lead, want := range map[time.Duration]bool{0: true, time.Minute: true, 30 * 24 * time.Hour: false} {
+		table, now := NewTable("books"), time.Now()
+		for i, owner := range []string{"r1/a", "r1/b"} {
+			key := CallTrial("books", owner, "ann", "", i+1, now.Add(lead))
+			table.Put(tenure.Record{Key: key, Owner: "marker", Epoch: 1, Held: true}, now)
+		}
+		if got := table.InQuarantine("ann", now); got != want {
+			t.Errorf("with a lead of %v, the tenant is quarantined: %t, want %t", lead, got, want)
+		}
+	}
+}
