@@ -32,7 +32,7 @@ func (f *Fleet[T]) watchClock() {
 	defer survey.Stop()
 	var published *holder.Lease
 	for f.life.Err() == nil {
-		reading, due := f.clock.Review(f.me, read(f, runningOwners))
+		reading, due := f.clock.Review(read(f, runningOwners))
 		f.reportClock(f.clock.Offset())
 		if step := f.clock.Setback(); step > 0 {
 			f.cfg.Logger.Warn("the host's clock was set back; jobs and alarms that were scheduled by it may be late by the step", "step", step.Round(time.Second))

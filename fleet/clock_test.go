@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -91,6 +92,52 @@ func TestReplicaWithAWrongClockServesNoTenant(t *testing.T) {
 			})
 		}
 	}
+}
+
+func TestNoRequestRunsOnAClockThatHasStepped(t *testing.T) {
+	for _, others := range []int{1, 2} {
+		for _, offset := range []time.Duration{fortyDays, -fortyDays} {
+			t.Run(fmt.Sprint(others, " others, ", offset), func(t *testing.T) {
+				withClocks(t, others, func(w *world, all []*replica, _ *agenda) {
+					bad := w.joinSkewed("bad", 0)
+					time.Sleep(time.Minute)
+					requestAll(all[0], "t", 40)
+					if w.loads()["bad"] == 0 {
+						w.Fatal("it has no tenant before the step")
+					}
+					bad.set(offset)
+					var requests sync.WaitGroup
+					for i := range 40 {
+						requests.Go(func() {
+							tenant := fmt.Sprint("t", i)
+							all[0].expect(tenant, 200)
+							if w.ownerOf(tenant) == bad.replica {
+								w.Errorf("the wrong clock has served %s", tenant)
+							}
+						})
+					}
+					requests.Wait()
+				})
+			})
+		}
+	}
+}
+
+func TestRequestsContinueIfEveryClockSteps(t *testing.T) {
+	withClocks(t, 0, func(w *world, _ []*replica, _ *agenda) {
+		all := []*skewed{w.joinSkewed("a", 0), w.joinSkewed("b", 0), w.joinSkewed("c", 0)}
+		time.Sleep(time.Minute)
+		requestAll(all[0].replica, "t", 40)
+		for _, r := range all {
+			r.set(fortyDays)
+		}
+		start := time.Now()
+		requestAll(all[0].replica, "t", 40)
+		if took := time.Since(start); took > time.Second {
+			w.Errorf("the requests took %v", took)
+		}
+		w.expectWrongClocks()
+	})
 }
 
 func TestSmallSkewIsOnlyReported(t *testing.T) {

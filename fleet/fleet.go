@@ -100,6 +100,7 @@ func Join[T any](ctx context.Context, cfg Config[T]) (*Fleet[T], error) {
 	f.tenants = local.New(local.Config[T]{
 		Service: local.Callbacks[T]{Warm: cfg.Warm, Open: cfg.Open, Sync: cfg.Sync, Close: cfg.Close, Erase: cfg.Erase, NextAlarm: cfg.NextAlarm, Alarm: cfg.Alarm},
 		Alarms:  newAlarms(ctx, f),
+		Clock:   f.clock,
 		Store:   cfg.Cluster, Holder: f.holder, Me: f.me, Fleet: cfg.Name, Work: f.work, Leaving: f.leaving,
 		Metrics: &f.metrics, Opened: f.monitor.opened, Logger: cfg.Logger, OpenTimeout: cfg.OpenTimeout, MoveTime: cfg.moveTime(),
 		MaxOpening: cfg.MaxOpening, MaxClosing: cfg.MaxClosing, Demand: demand, MayBeListed: cfg.Tenants.filter(), Elsewhere: refer,

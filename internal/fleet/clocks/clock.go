@@ -10,8 +10,12 @@ import (
 	"example.com/tenure"
 )
 
-// together is the difference below which two replicas cannot tell which of them started first.
-const together = time.Second
+const (
+	// together is the difference below which two replicas cannot tell which of them started first.
+	together = time.Second
+	// handover is how long after a step requests wait for their tenants to move.
+	handover = 30 * time.Second
+)
 
 // A Clock compares a replica's wall clock with the time that its fleet agrees on. It is safe
 // for concurrent use.
@@ -27,6 +31,7 @@ type Clock struct {
 	agreed    time.Time
 	highest   time.Time // of the own origins, since the clock was last set back
 	supported time.Time // when the agreed origin was last the own one, or the replica not alone
+	usable    time.Time // when the own origin was last within Slack of the agreed one
 	peers     map[string]peer
 
 	published   Reading
@@ -35,7 +40,7 @@ type Clock struct {
 }
 
 type peer struct {
-	owner   string
+	host    string
 	origin  time.Time
 	started time.Time // by this process's monotonic clock
 	wrong   bool
@@ -46,6 +51,7 @@ func New(wall func() time.Time) *Clock {
 	c := &Clock{wall: wall, created: time.Now(), changed: make(chan struct{}, 1), peers: make(map[string]peer)}
 	c.agreed = c.own()
 	c.supported = c.created
+	c.usable = c.created
 	return c
 }
 
@@ -94,12 +100,35 @@ func (c *Clock) Lead() time.Duration {
 	return 0
 }
 
-// Correct removes the lead from a time that was evidently computed from the wall clock.
-func (c *Clock) Correct(at time.Time) time.Time {
-	if at.Sub(c.wall()).Abs() > Probation {
-		return at
+// HasJustStrayed reports whether the wall clock is more than Slack from the agreed time, and has
+// been for less than handover. It notices a step immediately.
+func (c *Clock) HasJustStrayed() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.own().Sub(c.agreed).Abs() <= Slack {
+		return false
 	}
-	return at.Add(-c.Lead())
+	if !c.published.Wrong {
+		c.signal()
+	}
+	return time.Since(c.usable) < handover
+}
+
+// Correct converts a time that was evidently computed from a wrong wall clock to the agreed time.
+// A time with a monotonic reading is a delay from [time.Now]. A replica that is alone corrects only
+// near times, because its step may have been right, and the work would then start early.
+func (c *Clock) Correct(at time.Time) time.Time {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	offset := c.own().Sub(c.agreed)
+	isDelay := at != at.Round(0)
+	switch {
+	case offset.Abs() > Slack && isDelay && len(c.peers) > 0:
+		return c.agreed.Add(at.Sub(c.created))
+	case offset > Slack && at.Sub(c.wall()).Abs() <= Probation:
+		return at.Add(-offset)
+	}
+	return at
 }
 
 // Setback returns how far the wall clock has been set back since the last result that was not 0.
@@ -115,8 +144,15 @@ func (c *Clock) Setback() time.Duration {
 	return step
 }
 
-// Changed receives a token when another replica's reading has arrived.
+// Changed receives a token when another replica's reading has arrived, or HasJustStrayed has seen a step.
 func (c *Clock) Changed() <-chan struct{} { return c.changed }
+
+func (c *Clock) signal() {
+	select {
+	case c.changed <- struct{}{}:
+	default:
+	}
+}
 
 // Observe takes in a change of another replica's key. Unlike a listing, it shows a current reading.
 func (c *Clock) Observe(record tenure.Record) {
@@ -128,26 +164,26 @@ func (c *Clock) Observe(record tenure.Record) {
 	defer c.mu.Unlock()
 	own, origin := c.own(), c.originOf(r.Time)
 	before, known := c.peers[record.Owner]
-	c.peers[record.Owner] = peer{owner: record.Owner, origin: origin, started: time.Now().Add(-r.Uptime), wrong: r.Wrong}
+	c.peers[record.Owner] = peer{host: r.Host, origin: origin, started: time.Now().Add(-r.Uptime), wrong: r.Wrong}
 	c.asked = c.asked || r.Ask
 	// A reading that was delayed looks like a slow clock, so a new disagreement is checked.
 	c.ask = c.ask || !agree(origin, own) && (!known || agree(before.origin, own))
-	select {
-	case c.changed <- struct{}{}:
-	default:
-	}
+	c.signal()
 }
 
-// Review decides on the agreed time, given this replica's owner and those that are running. It returns
-// a new reading, and whether the replica must publish it.
-func (c *Clock) Review(me string, running map[string]bool) (r Reading, due bool) {
+// Review decides on the agreed time, given the owners that are running. It returns a new reading, and
+// whether the replica must publish it.
+func (c *Clock) Review(running map[string]bool) (r Reading, due bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	maps.DeleteFunc(c.peers, func(owner string, _ peer) bool { return !running[owner] })
 	own := c.own()
-	c.agreed = c.decide(me, own)
+	c.agreed = c.decide(own)
 	if len(c.peers) > 0 || agree(own, c.agreed) {
 		c.supported = time.Now()
+	}
+	if own.Sub(c.agreed).Abs() <= Slack {
+		c.usable = time.Now()
 	}
 	r = Reading{Time: c.wall().UTC(), Host: Host(), Uptime: time.Since(c.created), Wrong: !agree(own, c.agreed)}
 	age := time.Since(c.publishedAt)
@@ -163,12 +199,9 @@ func (c *Clock) Review(me string, running map[string]bool) (r Reading, due bool)
 }
 
 // decide returns the origin of a majority, or else that of the replica that has run longest.
-func (c *Clock) decide(me string, own time.Time) time.Time {
+func (c *Clock) decide(own time.Time) time.Time {
 	peers := slices.SortedFunc(maps.Values(c.peers), func(a, b peer) int { return a.started.Compare(b.started) })
-	origins := []time.Time{own}
-	for _, p := range peers {
-		origins = append(origins, p.origin)
-	}
+	origins := votes(append([]peer{{host: Host(), origin: own}}, peers...))
 	for _, candidate := range origins {
 		supporters := slices.DeleteFunc(slices.Clone(origins), func(o time.Time) bool { return !agree(o, candidate) })
 		if len(supporters) > max(1, len(origins)/2) {
@@ -180,20 +213,35 @@ func (c *Clock) decide(me string, own time.Time) time.Time {
 			return p.origin
 		}
 	}
-	if agree(own, c.agreed) || c.winsTie(me) || len(peers) == 0 && time.Since(c.supported) >= Probation {
+	if agree(own, c.agreed) || c.winsTie(own) || len(peers) == 0 && time.Since(c.supported) >= Probation {
 		return own
 	}
 	return c.agreed
 }
 
+// votes returns one origin for each host, because its replicas share a clock. If there is only one
+// host, each replica has a vote.
+func votes(replicas []peer) (origins []time.Time) {
+	oneHost := !slices.ContainsFunc(replicas, func(p peer) bool { return p.host != Host() })
+	voted := make(map[string]bool)
+	for _, p := range replicas {
+		if oneHost || !voted[p.host] {
+			origins = append(origins, p.origin)
+		}
+		voted[p.host] = true
+	}
+	return origins
+}
+
 // winsTie reports whether replicas that started together have yielded to each other, and this one
-// has the lowest owner among them. Call it only if none of them trusts its clock.
-func (c *Clock) winsTie(me string) (wins bool) {
+// has the earliest clock among them, which runs no work early. Call it only if none of them trusts
+// its clock.
+func (c *Clock) winsTie(own time.Time) (wins bool) {
 	for _, p := range c.peers {
 		if p.started.Sub(c.created).Abs() >= together {
 			continue
 		}
-		if p.owner < me {
+		if own.Sub(p.origin) > Tolerance {
 			return false
 		}
 		wins = wins || agree(p.origin, c.agreed)

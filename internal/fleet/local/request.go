@@ -33,6 +33,9 @@ func (s *Tenants[T]) admit(ctx context.Context, q *Query, r *record[T]) *Request
 	if p.lease.AssertHeld() != nil || p.opened.Err() != nil {
 		return nil // another replica may have the tenant, or what Open started has stopped
 	}
+	if s.Alarms != nil && s.Clock.HasJustStrayed() && s.table.HasClockRefuge(s.Me) {
+		return nil // the request would schedule work by a wrong clock, and its tenant is about to move
+	}
 	c := &Request[T]{tenants: s, tenancy: p}
 	c.request = request{route: q.Route, timeout: q.Timeout, ctx: requestContext{Context: ctx, tenant: r.name, lease: p.lease, tenancy: p.ctx, gate: c}}
 	if !p.requests.enter(ctx, q, &c.request) {

@@ -19,6 +19,7 @@ import (
 	"example.com/tenure"
 	"example.com/tenure/holder"
 	"example.com/tenure/internal/fleet/alarm"
+	"example.com/tenure/internal/fleet/clocks"
 	"example.com/tenure/internal/fleet/crash"
 	"example.com/tenure/internal/fleet/lifecycle"
 	"example.com/tenure/internal/fleet/state"
@@ -58,6 +59,7 @@ type Config[T any] struct {
 	Logger  hclog.Logger
 	Opened  func(tenant string, took time.Duration, err error) // after each call of Open
 	Alarms  *alarm.Scheduler                                   // nil without Service.Alarm
+	Clock   *clocks.Clock
 
 	SocketIdle            time.Duration // see fleet.Config
 	Grace, HungAfter      time.Duration // see fleet.Config
