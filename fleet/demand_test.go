@@ -361,6 +361,34 @@ func TestDemandCapsBars(t *testing.T) {
 	})
 }
 
+// An Open that fails slowly bars its replica for minutes. An outage then removes the bar's key,
+// so the others choose that replica again.
+func TestBarEndsWithItsLease(t *testing.T) {
+	var barred atomic.Pointer[string]
+	failOnce := beforeOpen(func(replica, _ string) error {
+		if !barred.CompareAndSwap(nil, &replica) {
+			return nil
+		}
+		time.Sleep(25 * time.Second)
+		return errors.New("the store does not respond")
+	})
+	inWorld(t, 3, 0, onDemand(fleet.Demand{Idle: time.Second}, failOnce), func(w *world, all []*replica) {
+		all[0].expect("ann", 503)
+		time.Sleep(25 * time.Second)
+		r := all[slices.IndexFunc(all, func(r *replica) bool { return r.name == *barred.Load() })]
+		if w.records("bar/") != 1 {
+			t.Fatalf("%d bars, want 1", w.records("bar/"))
+		}
+		r.link.set(false)
+		time.Sleep(20 * time.Second)
+		r.link.set(true)
+		time.Sleep(20 * time.Second)
+		for _, entry := range all {
+			entry.expect("ann", 200)
+		}
+	})
+}
+
 func TestDemandRollingRestartUnderLoad(t *testing.T) {
 	skipIfShort(t)
 	for _, idle := range []time.Duration{10 * time.Millisecond, time.Minute} {

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"example.com/tenure/holder"
 	"example.com/tenure/internal/fleet/state"
 	"example.com/tenure/internal/fleet/task"
 )
@@ -58,17 +59,29 @@ func (s *Tenants[T]) bar(name string, took time.Duration, until <-chan struct{})
 				}
 			}
 		}
-		for end := time.Now().Add(pause); !s.stopped() && time.Now().Before(end); {
-			task.Sleep(life, min(time.Until(end), lastBar))
-			if s.lastResort(name) {
-				break
-			}
-		}
+		s.keepBar(name, lease, pause)
 		ctx, cancel := s.Work.Finishing()
 		defer cancel()
 		_ = lease.Release(ctx) // otherwise it expires
 	})
 	return true
+}
+
+// keepBar waits for the end of a bar's pause. The loss of the bar's lease ends it too,
+// because the other replicas then send the tenant's requests here again.
+func (s *Tenants[T]) keepBar(name string, lease *holder.Lease, pause time.Duration) {
+	for end := time.Now().Add(pause); !s.stopped() && time.Now().Before(end); {
+		select {
+		case <-time.After(min(time.Until(end), lastBar)):
+		case <-lease.Done():
+			return
+		case <-s.Work.Life.Done():
+			return
+		}
+		if s.lastResort(name) {
+			return
+		}
+	}
 }
 
 func (s *Tenants[T]) unbar(r *record[T]) {
