@@ -17,6 +17,7 @@ import (
 type heap struct {
 	own, cache int64 // of each tenant
 	retains    bool  // freed memory is reused, but never returned
+	closeTime  time.Duration
 
 	mu      sync.Mutex
 	other   int64
@@ -67,7 +68,11 @@ func (h *heap) run(t *testing.T, closes bool, test func(w *world, readAll func(t
 	h.tenants = make(map[*book]int64)
 	configure := onDemand(fleet.Demand{Idle: time.Hour}, func(c *fleet.Config[*book]) {
 		open, closeBook := c.Open, c.Close
-		c.Close = func(b *book) error { h.set(b, 0); return closeBook(b) }
+		c.Close = func(b *book) error {
+			time.Sleep(h.closeTime)
+			h.set(b, 0)
+			return closeBook(b)
+		}
 		c.Open = func(ctx context.Context, tenant string, lease *holder.Lease) (*book, error) {
 			b, err := open(ctx, tenant, lease)
 			h.set(b, h.own)
@@ -143,6 +148,21 @@ func TestTenantsYieldToOtherMemoryAndReturn(t *testing.T) {
 		readAll(500)
 		if open := w.total(); open != 500 {
 			w.Errorf("%d tenants are open afterwards", open)
+		}
+	})
+}
+
+func TestSlowClosesCauseNoFurtherReductions(t *testing.T) {
+	h := &heap{own: 1, closeTime: 2 * time.Second}
+	h.run(t, true, func(w *world, readAll func(int)) {
+		readAll(500)
+		time.Sleep(time.Minute)
+		h.mu.Lock()
+		h.other = 450
+		h.mu.Unlock()
+		time.Sleep(time.Minute)
+		if open := w.total(); open != 400 {
+			w.Errorf("%d tenants are open, want 400", open)
 		}
 	})
 }

@@ -88,7 +88,8 @@ func (g *governor[T]) adjust(usage memory.Usage) (reduced bool) {
 	if share > g.trigger {
 		g.trigger = min(share+nextStep, criticalUse)
 		g.maxCached = max(min(g.maxCached, slots.cached)/2, minCached)
-		if share > closeAbove && g.s.Budget.Closes {
+		closing := len(slots.taken) > slots.limit // the previous reduction has not had its effect
+		if share > closeAbove && g.s.Budget.Closes && !closing {
 			slots.limit = max(min(slots.limit, len(slots.taken))*4/5, minOpen)
 			g.warn(usage)
 		}

@@ -11,6 +11,7 @@ type slots struct {
 	taken      map[string]*slot
 	background int       // taken slots that only background work has used
 	cached     int       // taken slots whose tenants have been used since their caches were freed
+	repaid     bool      // the latest freed slot went to no request, because too many were taken
 	byUse      list.List // of taken slots, least recently used first
 	queue      list.List // of requested slots, oldest first
 	lastQueue  list.List // the same for background work
@@ -66,15 +67,22 @@ func (s *slots) take(r *slot) {
 
 func (s *slots) available() bool { return len(s.taken) < s.limit }
 
-// free passes the tenant's slot, if it has one, to the next request.
+// free passes the tenant's slot, if it has one, to the next request. Above the limit it passes
+// on every second slot, so that requests need not wait until a large excess has closed.
 func (s *slots) free(tenant string) {
-	if r := s.taken[tenant]; r != nil {
-		r.promote()
-		r.setCached(false)
-		delete(s.taken, tenant)
-		s.byUse.Remove(r.element)
-		s.grant()
+	r := s.taken[tenant]
+	if r == nil {
+		return
 	}
+	r.promote()
+	r.setCached(false)
+	delete(s.taken, tenant)
+	s.byUse.Remove(r.element)
+	if s.repaid && s.queue.Len() > 0 {
+		s.take(s.queue.Front().Value.(*slot))
+	}
+	s.repaid = !s.repaid && len(s.taken) > s.limit
+	s.grant()
 }
 
 // promote ends a taken slot's background status.

@@ -62,6 +62,20 @@ func TestSlotAboveTheLimitIsPaidBack(t *testing.T) {
 	expectTaken(t, s, "b", 0)
 }
 
+func TestRequestsGetSlotsWhileAnExcessCloses(t *testing.T) {
+	s := newSlots(5)
+	for _, name := range "abcdexyz" {
+		s.request(string(name), false)
+	}
+	s.limit = 2
+	for i, want := range []string{"bcde", "cdex", "dex", "exy", "xy"} {
+		s.free("abcde"[i : i+1])
+		expectTaken(t, s, want, 0)
+	}
+	s.free("x")
+	expectTaken(t, s, "yz", 0)
+}
+
 func TestVictimIsTheLeastRecentlyUsedIdleTenant(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSlots(3)
