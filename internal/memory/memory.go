@@ -23,7 +23,8 @@ func (u Usage) Share() float64 { return float64(u.Used) / float64(max(u.Limit, 1
 // Tightest returns the resource that is closest to its limit: the cgroup's memory, the host's,
 // GOMEMLIMIT or the file descriptors. It reads the kernel's counts, because SQLite allocates
 // outside Go's heap. child, if not 0, is a process that counts with its descendants toward the
-// host's memory. Outside Linux, nothing is measured.
+// host's memory. An eighth of the descriptors is left to clients' connections. Outside Linux,
+// nothing is measured.
 func Tightest(child int) (tightest Usage) {
 	own := resident("self")
 	used := own + residentFamily(strconv.Itoa(child))
@@ -32,7 +33,7 @@ func Tightest(child int) (tightest Usage) {
 		ownCgroup(),
 		{"the host's memory", used, used + available()},
 		{"GOMEMLIMIT", own - collectable(), debug.SetMemoryLimit(-1)},
-		{"file descriptors", int64(descriptors), int64(limit)},
+		{"file descriptors", int64(descriptors), int64(limit - limit/8)},
 	} {
 		if u.Share() > tightest.Share() {
 			tightest = u

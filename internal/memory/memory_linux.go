@@ -14,7 +14,7 @@ import (
 
 // HardLimit returns the lowest of the host's memory, the cgroup limits and RLIMIT_DATA.
 func HardLimit() int64 {
-	limit := ownCgroup().Limit
+	limit := cgroupUsage(fileSystem, "memory.max").Limit
 	var host syscall.Sysinfo_t
 	if syscall.Sysinfo(&host) == nil {
 		limit = min(limit, (int64(host.Totalram)+int64(host.Totalswap))*int64(host.Unit))
@@ -30,31 +30,48 @@ func HardLimit() int64 {
 
 var fileSystem = os.DirFS("/")
 
-func ownCgroup() Usage { return cgroupUsage(fileSystem) }
+// ownCgroup also counts a limit at which the kernel only throttles the process.
+func ownCgroup() Usage { return cgroupUsage(fileSystem, "memory.max", "memory.high") }
 
 // cgroupUsage describes the process's cgroup, or its ancestor with the lowest memory limit, in
 // cgroup v1 or v2. A container may see only its own cgroup, as the root. Cached files do not
-// count, because the kernel reclaims them.
-func cgroupUsage(root fs.FS) Usage {
+// count, because the kernel reclaims them. v2Limits names the files with the limits of v2.
+func cgroupUsage(root fs.FS, v2Limits ...string) Usage {
 	u := Usage{Resource: "the cgroup's memory", Limit: Unlimited}
 	groups, _ := fs.ReadFile(root, "proc/self/cgroup") // unreadable: no known limit
 	for line := range strings.Lines(string(groups)) {
 		_, line, _ = strings.Cut(strings.TrimSpace(line), ":")
 		controllers, group, _ := strings.Cut(line, ":")
-		mount, file, counts := "sys/fs/cgroup", "memory.max", []string{"anon", "shmem"}
+		mount, limits, counts := "sys/fs/cgroup", v2Limits, []string{"anon", "shmem"}
 		if slices.Contains(strings.Split(controllers, ","), "memory") {
-			mount, file, counts = "sys/fs/cgroup/memory", "memory.limit_in_bytes", []string{"total_rss", "total_shmem"}
+			mount, limits, counts = "sys/fs/cgroup/memory", []string{"memory.limit_in_bytes"}, []string{"total_rss", "total_shmem"}
 		} else if controllers != "" {
 			continue
 		}
 		for dir := path.Join(mount, group); strings.HasPrefix(dir, mount); dir = path.Dir(dir) {
-			text, _ := fs.ReadFile(root, path.Join(dir, file))
-			if n, err := strconv.ParseInt(strings.TrimSpace(string(text)), 10, 64); err == nil && n < u.Limit {
-				u.Used, u.Limit = sumFields(root, path.Join(dir, "memory.stat"), counts...), n
+			if limit := lowestNumber(root, dir, limits); limit < u.Limit {
+				u.Used, u.Limit = sumFields(root, path.Join(dir, "memory.stat"), counts...), limit
 			}
+		}
+		// In v1, only this field shows the limit of an ancestor that a container cannot see.
+		stat := path.Join(mount, "memory.stat")
+		if limit := sumFields(root, stat, "hierarchical_memory_limit"); limit > 0 && limit < u.Limit {
+			u.Used, u.Limit = sumFields(root, stat, counts...), limit
 		}
 	}
 	return u
+}
+
+// lowestNumber returns the lowest number in some files of a directory, or Unlimited.
+func lowestNumber(root fs.FS, dir string, files []string) int64 {
+	lowest := int64(Unlimited)
+	for _, file := range files {
+		text, _ := fs.ReadFile(root, path.Join(dir, file)) // a missing file sets no limit
+		if n, err := strconv.ParseInt(strings.TrimSpace(string(text)), 10, 64); err == nil {
+			lowest = min(lowest, n)
+		}
+	}
+	return lowest
 }
 
 // sumFields adds the numbers that follow the names at the start of a file's lines.

@@ -23,13 +23,17 @@ func TestCgroupUsage(t *testing.T) {
 			"a.slice/memory.max": "70", "a.slice/memory.stat": v2, "a.slice/b/memory.max": "90", "a.slice/b/memory.stat": "anon 1",
 		}, 45, 70},
 		"v1 container": {"5:cpu:/x\n4:memory:/docker/c\n0::/", map[string]string{"memory/memory.limit_in_bytes": "64", "memory/memory.stat": v1}, 23, 64},
+		"v1 hidden parent": {"4:memory:/ecs/task/c", map[string]string{
+			"memory/memory.limit_in_bytes": "9223372036854771712", "memory/memory.stat": v1 + "\nhierarchical_memory_limit 80",
+		}, 23, 80},
+		"v2 throttled": {"0::/", map[string]string{"memory.max": "max", "memory.high": "60", "memory.stat": v2}, 45, 60},
 		"no cgroup":    {"", nil, 0, Unlimited},
 	} {
 		root := fstest.MapFS{"proc/self/cgroup": {Data: []byte(c.groups + "\n")}}
 		for file, text := range c.files {
 			root["sys/fs/cgroup/"+file] = &fstest.MapFile{Data: []byte(text + "\n")}
 		}
-		if got := cgroupUsage(root); got.Used != c.used || got.Limit != c.limit {
+		if got := cgroupUsage(root, "memory.max", "memory.high"); got.Used != c.used || got.Limit != c.limit {
 			t.Errorf("%s: got %+v, want %d of %d", name, got, c.used, c.limit)
 		}
 	}
