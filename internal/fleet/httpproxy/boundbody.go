@@ -45,6 +45,7 @@ func (b *boundBody) Read(data []byte) (n int, err error) {
 	if b.answer.read.Load() {
 		return b.ReadCloser.Read(data) // which says whether that was the end, or it was closed before
 	}
+	b.answer.exchange.awaitsRead.Store(false)
 	err = b.inTime(func() error {
 		n, err = b.ReadCloser.Read(data)
 		return err
@@ -55,6 +56,9 @@ func (b *boundBody) Read(data []byte) (n int, err error) {
 
 // Close reads the rest, as the server does it.
 func (b *boundBody) Close() error {
+	if b.answer.exchange.awaitsRead.Load() {
+		_, _ = b.Read(make([]byte, 1)) // before Go 1.27, the server's Close waits for the body without asking for it
+	}
 	if b.answer.read.Load() {
 		return b.ReadCloser.Close()
 	}

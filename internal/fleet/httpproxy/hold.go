@@ -67,9 +67,12 @@ func (x *Exchange) admit() {
 	if !x.origin.held {
 		return
 	}
-	if w := serverWriter(x.w); w != nil { // middleware could take the status for the final one
-		w.WriteHeader(http.StatusContinue)
+	w := serverWriter(x.w) // middleware could take the status for the final one
+	if w == nil {
+		x.awaitsRead.Store(true)
+		return
 	}
+	w.WriteHeader(http.StatusContinue)
 }
 
 // serverWriter returns the server's own writer below w, or nil if middleware hides it.

@@ -10,6 +10,7 @@ import (
 	"net/url"
 	"strconv"
 	"strings"
+	"sync/atomic"
 
 	"example.com/tenure/internal/fleet/link"
 )
@@ -22,6 +23,8 @@ type Exchange struct {
 	// Entry names the replica that a load balancer chose for the request. It is empty if
 	// that is unknown, or if the client follows the tenant's owner.
 	Entry string
+
+	awaitsRead atomic.Bool // the sender holds the body back until the first Read sends status 100
 
 	proxy      *Proxy
 	w          http.ResponseWriter

@@ -258,6 +258,27 @@ func TestUploadRejectedEarly(t *testing.T) {
 	}
 }
 
+// The handler closes a body that the sender holds back, and middleware hides the server's writer.
+func TestUnreadUploadIsRejectedWithoutDelay(t *testing.T) {
+	rejecting := scenario{
+		chunked: true, body: "unread",
+		middleware: func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+			next.ServeHTTP(struct{ http.ResponseWriter }{w}, r)
+		},
+		serve: func(w http.ResponseWriter, r *http.Request) error {
+			r.Body.Close()
+			http.Error(w, "over quota", http.StatusInsufficientStorage)
+			return nil
+		},
+	}
+	s := newService(t)
+	s.configure = func(c *fleet.Config[string]) { c.Patience = time.Hour }
+	s.client.Timeout = time.Minute
+	s.routes = rejecting.handler
+	_, entry := s.start()
+	s.want(rejecting.observe(s, entry, "x"), "507", "over quota")
+}
+
 // Bytes sent with the request, and a half-close, cross an upgraded connection.
 func TestUpgrade(t *testing.T) {
 	s := newService(t)
