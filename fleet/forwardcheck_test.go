@@ -148,3 +148,19 @@ func TestSidecarsOnAllReplicasAreAProblemUntilTheyAreGone(t *testing.T) {
 		})
 	}
 }
+
+// The arrival of a third replica changes whom the first two probe, and so how they report the fault.
+func TestFixOfTwoReplicasPassesWheneverItFirstChecks(t *testing.T) {
+	for _, delay := range []time.Duration{3 * time.Second, 10 * time.Second, 30 * time.Second} {
+		callTest(t, func(t *testing.T, calls *callFleet) {
+			f := &faultyFleet{callFleet: calls}
+			f.start(walled, walled)
+			time.Sleep(time.Minute)
+			r := f.start(sound)[0]
+			time.Sleep(delay)
+			if err := checkFor(0, r); err != nil {
+				t.Errorf("after %v: %v", delay, err)
+			}
+		})
+	}
+}

@@ -81,11 +81,15 @@ func explainLink(what, addr string, err error) error {
 }
 
 func likelyCause(addr string, err error) string {
-	_, port, _ := net.SplitHostPort(httpproxy.HostPort(addr))
+	host, port, _ := net.SplitHostPort(httpproxy.HostPort(addr))
 	if errors.Is(err, link.ErrIdentity) {
 		return "a sidecar or a proxy may parse HTTP on port " + port + ", which must pass as plain TCP between the replicas"
 	}
-	return "a firewall, a network policy or a sidecar may block port " + port + " between the replicas, or the address is wrong"
+	cause := "a firewall, a network policy or a sidecar may block port " + port + " between the replicas, or the address is wrong"
+	if host != "" && net.ParseIP(host) == nil {
+		cause += ", or its name resolves only for ready replicas (set publishNotReadyAddresses)"
+	}
+	return cause
 }
 
 // noteLink makes repeated failures of a check a problem of the fleet, until that check succeeds.

@@ -87,7 +87,11 @@ func (f *Fleet[T]) watchReach() {
 		}
 		outages := failures
 		f.peers.outages.Store(&outages)
-		signs.Set(f.leaving, f.work, f.holder, reports)
+		// Earlier reports last until the member key shows the isolation. A new replica
+		// needs one or the other to know that the fault is not its own.
+		if alone.rounds == 0 || alone.rounds > probeFailures {
+			signs.Set(f.leaving, f.work, f.holder, reports)
+		}
 	}
 }
 
