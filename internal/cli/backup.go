@@ -154,7 +154,7 @@ var restoreVerb = verb{
 	help: `
 Use this after a majority of the nodes is permanently lost. Changes acknowledged
 after the backup are lost. The command writes the data directory of one node.
-Start it with 'tenure serve'; other nodes join with empty data directories.
+Start its replica, or 'tenure serve'. The others join with empty directories.
 FILE can be compressed with gzip, or '-' for standard input.
 
 This command restores no tenant data. For that, see 'tenure data restore'.
@@ -207,7 +207,7 @@ func prepareRestore(c *call) action {
 		}
 		return c.did(restored, `%s is now the data directory of %s, the only node of the new cluster %s.
 Changes acknowledged after %s are lost. Every new epoch is above %d.
-Start the node with: tenure serve --id %s --data %s ...
+Start its replica with the usual flags, or a standalone node with: tenure serve --id %s --data %s ...
 Other nodes join it with empty data directories. No key is granted for %v after it starts.`, *data, *id, restored.ClusterID, restored.Backup.TakenAt.Format(time.RFC3339), restored.EpochBase, *id, input.ShellQuote(*data), restored.Window)
 	}
 }
