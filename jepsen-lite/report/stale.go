@@ -63,7 +63,7 @@ func (d *diagnoser) whyStale(before, read *history.Op) (out diagnosis) {
 		return d.whyLost(before, read)
 	}
 	for i := range d.Faults {
-		if s := &d.Faults[i]; s.From <= read.Return && s.To >= read.Call-d.Terms.TTL && (d.long(s) || s.Event.F == plan.KillHolder) {
+		if s := &d.Faults[i]; s.From <= read.Return && s.To >= read.Call-d.Terms.TTL && (d.long(s) || s.Event.F == plan.KillHolder || s.Event.F == plan.Rollout) {
 			out.fault = s
 		}
 	}

@@ -218,7 +218,7 @@ func (r *Report) violationSummary() []string {
 
 func describe(s *history.Span) string {
 	if s == nil {
-		return "no fault"
+		return "no recent fault"
 	}
 	text := fmt.Sprintf("%s of %s from %s", s.Event.F, short(s.Event.Targets), seconds(s.From))
 	if s.To != history.Never {

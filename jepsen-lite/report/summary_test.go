@@ -358,3 +358,14 @@ func TestUnknownNamesOverdueWork(t *testing.T) {
 		t.Error(summary)
 	}
 }
+
+func TestStaleReadNamesAShortRollout(t *testing.T) {
+	s := &script{key: "k"}
+	s.write(10, 20, "r1", 0, 1)
+	s.span(1000, 1100, history.Event{Kind: history.Fault, F: "rollout", Targets: []string{"r1"}}, history.Event{Kind: history.Heal})
+	s.read(1150, "r1", 0)
+	s.read(2000, "r1", 0, 1)
+	if summary, _ := summaryOf(t, s.report(t, nil)); !strings.Contains(summary, "after:  rollout of r1") {
+		t.Errorf("the summary does not name the rollout:\n%s", summary)
+	}
+}
