@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -179,10 +178,11 @@ func (s *replicas) Resume(ctx context.Context, r jepsenlite.Replica) error {
 	p := s.of(r)
 	signalAll(p.paused, sigCont)
 	if s.signal == signalChild {
-		// A parent that has killed its paused children is restarted, unless it has replaced them.
+		// A parent that has killed its paused children is killed, unless it has replaced them. The
+		// run then restarts it, as after any exit.
 		nemesis.Sleep(ctx, s.ttl/4)
 		if children, _ := s.split(p); len(children) == 0 && !p.Ended() {
-			return cmp.Or(s.Kill(ctx, r), s.Start(ctx, r))
+			return s.Kill(ctx, r)
 		}
 	}
 	return p.Continue()

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -49,5 +50,18 @@ func TestSignalSelectsProcesses(t *testing.T) {
 		if err := s.Kill(t.Context(), r); err != nil || len(procs.IDs(pids).Running()) > 0 {
 			t.Errorf("--signal %s: a process survived the kill: %v", signal, err)
 		}
+	}
+}
+
+// Only the run may restart a replica, because it must wait for --ready afterwards.
+func TestParentWithoutItsChildrenCountsAsExited(t *testing.T) {
+	r := jepsenlite.Replica{Name: "r1", Log: filepath.Join(t.TempDir(), "log")}
+	s := &replicas{command: []string{"sleep", "600"}, signal: signalChild, ttl: 20 * time.Millisecond}
+	if err := errors.Join(s.Start(t.Context(), r), s.Pause(t.Context(), r), s.Resume(t.Context(), r)); err != nil {
+		t.Fatal(err)
+	}
+	defer s.Kill(t.Context(), r)
+	if exited, status := s.Exited(r); !exited || status == nil {
+		t.Errorf("exited: %t, with the status %v", exited, status)
 	}
 }
