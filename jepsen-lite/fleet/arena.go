@@ -91,7 +91,7 @@ type Arena struct {
 
 	asking   sync.WaitGroup                 // requests that nobody waits for
 	releases []func()                       // give the replicas' ports back
-	sockets  func() map[procs.Socket]string // see [Arena.identifier]
+	sockets  func() map[procs.Socket]string // see [Arena.identify]
 
 	alive context.Context         // cancelled by fail and by Close
 	fail  context.CancelCauseFunc // ends the run

@@ -92,7 +92,7 @@ func (s *target) Record(e history.Event) {
 }
 
 // watchLinks returns a function that reports whether any of the links has had a connection since,
-// and whether an unidentified caller has connected to one of their ends.
+// and whether an unidentified caller has sent data to one of their ends.
 func (a *Arena) watchLinks(links []string) func() (relayed, anonymous bool) {
 	var watches []func() bool
 	before := make(map[*member]int64)

@@ -289,8 +289,10 @@ func (a *Arena) makeReplica(name string) (r Replica, err error) {
 	}
 	a.releases = append(a.releases, release)
 	a.relays.Place(name, r.Listen...)
+	m := a.member(r)
+	a.relays.Intercept("", name, func(string, []byte) { m.anonymous.Add(1) })
 	for port := range r.Listen {
-		front, err := a.relays.Front(name, port, a.identifier(r))
+		front, err := a.relays.Front(name, port, a.identify)
 		if err != nil {
 			return r, err
 		}

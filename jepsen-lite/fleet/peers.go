@@ -42,17 +42,18 @@ func (a *Arena) socketOwners() map[procs.Socket]string {
 // ownSockets include those of the clients, which may follow a redirect to an advertised address.
 var ownSockets = procs.Share(procs.IDs{os.Getpid()}.Sockets)
 
-// identifier returns a function that names the replica that has opened a connection to one of r's
-// advertised addresses. For any other caller it returns "", and no fault affects the connection.
-func (a *Arena) identifier(r Replica) func(caller, front netip.AddrPort) string {
-	return func(caller, front netip.AddrPort) string {
-		socket := procs.FindSocket(caller, front)
-		name := a.sockets()[socket]
-		if name == "" && !ownSockets()[socket] {
-			a.member(r).anonymous.Add(1)
-		}
-		return name
+// clientsHost is the relays' name for the clients. No replica or server can have it.
+const clientsHost = "(clients)"
+
+// identify names the replica that has opened a connection to an advertised address, or returns
+// [clientsHost]. For any other caller it returns "", and no fault affects the connection.
+func (a *Arena) identify(caller, front netip.AddrPort) string {
+	socket := procs.FindSocket(caller, front)
+	name := a.sockets()[socket]
+	if name == "" && ownSockets()[socket] {
+		return clientsHost
 	}
+	return name
 }
 
 // peerLinks returns the links between some replicas on which a relay has carried a connection.

@@ -17,15 +17,19 @@ import (
 	"example.com/tenure/jepsen-lite/relay"
 )
 
-const envListen, envDial = "PEER_LISTEN", "PEER_DIAL"
+const envListen, envDial, envMessage = "PEER_LISTEN", "PEER_DIAL", "PEER_MESSAGE"
 
-// TestMain can be a replica that listens, and keeps one connection open. It can also only connect.
+// TestMain can be a replica that listens, and keeps one connection open. It can also only send a message.
 func TestMain(m *testing.M) {
 	if os.Getenv(envDial) == "" {
 		os.Exit(m.Run())
 	}
 	if os.Getenv(envListen) == "" {
-		if _, err := net.Dial("tcp", os.Getenv(envDial)); err != nil {
+		conn, err := net.Dial("tcp", os.Getenv(envDial))
+		if err == nil {
+			_, err = io.WriteString(conn, os.Getenv(envMessage))
+		}
+		if err != nil {
 			panic(err)
 		}
 		return
@@ -97,13 +101,15 @@ func TestLinksBetweenPeers(t *testing.T) {
 	// A partition counts only if no message has bypassed it.
 	a.kinds, a.cfg.NeedsFault = []string{plan.Partition}, true
 	for name, c := range map[string]struct {
-		links  []string
-		caller bool // a process that belongs to no replica connects to r2
-		counts bool
+		links   []string
+		caller  bool // a process that belongs to no replica connects to r2
+		message string
+		counts  bool
 	}{
-		"relayed links":          {links: []string{"r1>r2"}, counts: true},
-		"a direct link":          {links: []string{"r1>r2", "r1>r3"}},
-		"an unidentified caller": {links: []string{"r1>r2"}, caller: true},
+		"relayed links":           {links: []string{"r1>r2"}, counts: true},
+		"a direct link":           {links: []string{"r1>r2", "r1>r3"}},
+		"an unidentified message": {links: []string{"r1>r2"}, caller: true, message: "alive"},
+		"an unidentified probe":   {links: []string{"r1>r2"}, caller: true, counts: true},
 	} {
 		a.rec.early, a.faults.all = nil, nil
 		heal, err := try.inject(t.Context(), plan.Fault{Kind: plan.Partition, Targets: c.links})
@@ -111,7 +117,7 @@ func TestLinksBetweenPeers(t *testing.T) {
 			t.Fatal(err)
 		}
 		if c.caller {
-			callAndExit(t, a, a.replicas[1])
+			callAndExit(t, a, a.replicas[1], c.message)
 		}
 		if err := heal(t.Context()); err != nil {
 			t.Fatal(err)
@@ -121,21 +127,25 @@ func TestLinksBetweenPeers(t *testing.T) {
 		for _, e := range a.rec.early {
 			notes[e.F] += e.Msg + "\n"
 		}
-		if (notes[history.Bypassed] == "") != c.counts || (notes[history.Inconclusive] == "") != c.counts || strings.Contains(notes[history.Untested], "not identified") != c.caller {
+		if (notes[history.Bypassed] == "") != c.counts || (notes[history.Inconclusive] == "") != c.counts || strings.Contains(notes[history.Untested], "not identified") != (c.message != "") {
 			t.Errorf("a partition with %s: want it to count: %t, but the notes are %q", name, c.counts, notes)
 		}
 	}
 }
 
 // callAndExit lets another process connect to a replica's advertised address, and waits until the relay has noticed.
-func callAndExit(t *testing.T, a *Arena, r Replica) {
-	before := a.member(r).anonymous.Load()
+func callAndExit(t *testing.T, a *Arena, r Replica, message string) {
+	noticed := a.relays.Made
+	if message != "" {
+		noticed = a.member(r).anonymous.Load
+	}
+	before := noticed()
 	cmd := exec.Command(os.Args[0])
-	cmd.Env = append(os.Environ(), envDial+"="+r.Advertise[0])
+	cmd.Env = append(os.Environ(), envDial+"="+r.Advertise[0], envMessage+"="+message)
 	if err := cmd.Run(); err != nil {
 		t.Fatal(err)
 	}
-	for end := time.Now().Add(time.Minute); a.member(r).anonymous.Load() == before && time.Now().Before(end); {
+	for end := time.Now().Add(time.Minute); noticed() == before && time.Now().Before(end); {
 		time.Sleep(time.Millisecond)
 	}
 }
