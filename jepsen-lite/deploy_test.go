@@ -6,15 +6,18 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"regexp"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	jepsenlite "example.com/tenure/jepsen-lite"
 	"example.com/tenure/jepsen-lite/check"
+	"example.com/tenure/jepsen-lite/nemesis"
 	"example.com/tenure/jepsen-lite/plan"
 )
 
@@ -132,6 +135,64 @@ func TestDeployments(t *testing.T) {
 	}
 	if o := outcomes["loss"]; !strings.Contains(o.logs.String(), "lost acknowledged writes") || !strings.Contains(o.logs.String(), "after:  rollout of r") {
 		t.Errorf("a shutdown that loses writes:\n%s%s", &o.logs, &o.errs)
+	}
+}
+
+// An earlyReleaser serves reads from memory while it shuts down, until the store rejects a write.
+type earlyReleaser struct {
+	*platform
+	stopping string
+	memory   map[string][]uint64
+	wasStale atomic.Bool
+}
+
+func (e *earlyReleaser) Terminate(ctx context.Context, r jepsenlite.Replica) error {
+	e.mu.Lock()
+	e.stopping = r.Name
+	e.memory = maps.Clone(e.values)
+	e.mu.Unlock()
+	for !e.wasStale.Load() && nemesis.Sleep(ctx, time.Millisecond) {
+	}
+	e.mu.Lock()
+	e.stopping = ""
+	e.mu.Unlock()
+	return e.platform.Terminate(ctx, r)
+}
+
+func (e *earlyReleaser) Write(ctx context.Context, r jepsenlite.Replica, key string, value uint64) (jepsenlite.Ack, error) {
+	e.mu.Lock()
+	rejected := r.Name == e.stopping
+	if rejected {
+		delete(e.memory, key)
+	}
+	e.mu.Unlock()
+	if rejected {
+		return jepsenlite.Ack{}, jepsenlite.ErrRefused
+	}
+	time.Sleep(time.Millisecond)
+	return e.platform.Write(ctx, r, key, value)
+}
+
+func (e *earlyReleaser) Read(ctx context.Context, r jepsenlite.Replica, key string) (jepsenlite.Values, error) {
+	const lead = 50 // more writes than can be in flight
+	e.mu.Lock()
+	remembered, ok := e.memory[key]
+	stale := ok && r.Name == e.stopping && len(e.values[key]) > len(remembered)+lead
+	e.mu.Unlock()
+	if stale {
+		e.wasStale.Store(true)
+		return jepsenlite.Values{Values: remembered}, nil
+	}
+	return e.platform.Read(ctx, r, key)
+}
+
+func TestRolloutFindsAStaleReadThatAWriteWouldHide(t *testing.T) {
+	t.Parallel()
+	config := toyConfig(t, &earlyReleaser{platform: newPlatform()})
+	config.TTL, config.Duration, config.Available, config.Faults = 100*time.Millisecond, time.Second, time.Minute, []string{plan.Rollout}
+	o := together(t, map[string]jepsenlite.Config{"": config})[""]
+	if !strings.Contains(o.logs.String(), "had a stale read") || !strings.Contains(o.logs.String(), "after:  rollout of r") {
+		t.Errorf("want a stale read after a rollout:\n%s%s", &o.logs, &o.errs)
 	}
 }
 

@@ -51,13 +51,13 @@ func (a *Arena) put(ctx context.Context, client string, r Replica, key string) (
 }
 
 func (a *Arena) putValue(ctx context.Context, client string, r Replica, key string, value uint64) (Ack, error) {
+	ctx, cancel := a.requestContext(ctx, r)
+	defer cancel()
 	if !a.admits(r) {
 		return Ack{}, errNotReady
 	}
 	e := history.Event{F: history.Put, ID: a.rec.id(), Client: client, Node: r.Name, Key: key, Value: value}
 	a.invoke(e)
-	ctx, cancel := context.WithTimeout(ctx, a.cfg.Timeout)
-	defer cancel()
 	if a.cfg.Model != history.ModelCounter { // whose writes need not carry their value
 		forget := a.values.track(key, value)
 		defer func() {
@@ -78,13 +78,13 @@ func (a *Arena) putValue(ctx context.Context, client string, r Replica, key stri
 
 // list reads all values of a key through a replica.
 func (a *Arena) list(ctx context.Context, client string, r Replica, key string) (Values, error) {
+	ctx, cancel := a.requestContext(ctx, r)
+	defer cancel()
 	if !a.admits(r) {
 		return Values{}, errNotReady
 	}
 	e := history.Event{F: history.List, ID: a.rec.id(), Client: client, Node: r.Name, Key: key}
 	a.invoke(e)
-	ctx, cancel := context.WithTimeout(ctx, a.cfg.Timeout)
-	defer cancel()
 	found, err := a.cfg.Adapter.Read(ctx, r, key)
 	if single := a.cfg.Model == history.ModelRegister || a.cfg.Model == history.ModelCounter; single && slices.Equal(found.Values, []uint64{0}) {
 		found.Values = nil // as before the first write

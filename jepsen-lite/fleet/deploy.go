@@ -137,10 +137,11 @@ func (d *deployment) join(ctx context.Context, n int, upgraded bool) error {
 
 // leave stops a replica permanently.
 func (d *deployment) leave(ctx context.Context, r Replica) error {
-	if err := d.step(ctx, []Replica{r}, func(t *attempt) error { return d.shutDown(ctx, t) }); err != nil {
+	err := d.step(ctx, []Replica{r}, func(t *attempt) error { return d.shutDown(ctx, t) })
+	if d.member(r).stage.Load() != stopped {
 		return err
 	}
-	return d.setReplicas(d.except(r))
+	return cmp.Or(d.setReplicas(d.except(r)), err)
 }
 
 // step stops or starts some replicas under load. It then waits until they are ready, and until
@@ -154,7 +155,9 @@ func (d *deployment) step(ctx context.Context, changing []Replica, change func(*
 	// These clients ignore that a replica is stopping. They start one after another, so that some
 	// request arrives in a replica's first and last moments.
 	for _, key := range d.keys {
-		t.stream(ctx, d.write, []string{key}, changing, gap)
+		if slices.Contains(d.writtenKeys(), key) {
+			t.stream(ctx, d.write, []string{key}, changing, gap)
+		}
 		t.stream(ctx, d.read, []string{key}, changing, gap)
 		nemesis.Sleep(ctx, retryWait/aimedKeys)
 	}
@@ -178,6 +181,14 @@ func (d *deployment) step(ctx context.Context, changing []Replica, change func(*
 	return d.serve(ctx, d.write, d.keys, d.next)
 }
 
+// writtenKeys returns the keys that clients write through a stopping or starting replica: half of
+// them, none or all, in turn. The others are only read there, because a write that the store rejects
+// would tell the replica that it has lost the key before a read could be stale.
+func (d *deployment) writtenKeys() []string {
+	counts := []int{(len(d.keys) + 1) / 2, 0, len(d.keys)}
+	return d.keys[:counts[d.impact.stopped%len(counts)]]
+}
+
 // shutDown stops the victim with writes in flight, while the other replicas try to take its keys.
 func (d *deployment) shutDown(ctx context.Context, t *attempt) error {
 	undelay := func(context.Context) error { return nil }
@@ -188,9 +199,11 @@ func (d *deployment) shutDown(ctx context.Context, t *attempt) error {
 			return err
 		}
 	}
-	busy := t.stream(ctx, t.write, t.keys, append([]Replica{t.victim, t.victim}, t.others...), 0)
+	direct := t.stream(ctx, t.write, d.writtenKeys(), []Replica{t.victim, t.victim}, 0)
+	rivals := t.stream(ctx, t.write, t.keys, t.others, 0)
 	nemesis.Sleep(ctx, burstTime)
-	time.AfterFunc(t.ttl/8, busy.stop)
+	time.AfterFunc(t.ttl/8, direct.stop)
+	time.AfterFunc(t.ttl/8, rivals.stop)
 	done := t.waiting(t.victim.Name+" to exit", t.cfg.Grace)
 	killed, err := t.terminate(ctx, t.victim)
 	done()

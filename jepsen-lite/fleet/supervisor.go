@@ -37,7 +37,9 @@ type member struct {
 	stage     atomic.Int32
 	revived   atomic.Pointer[time.Time] // of its last exit or restart, unless a fault has restarted it since
 	unready   atomic.Pointer[error]     // the last failure of its readiness check
-	anonymous atomic.Int64              // the connections to it from callers that were not identified
+	anonymous atomic.Int64              // the messages to it from callers that were not identified
+
+	requests map[context.Context]context.CancelFunc // those in flight, under [Arena.mu]
 
 	// These belong to the supervisor while it runs, and otherwise to the caller of unwatch.
 	stopWatching func()
@@ -55,7 +57,7 @@ func (a *Arena) member(r Replica) *member {
 		a.members = make(map[string]*member)
 	}
 	if a.members[r.Name] == nil {
-		a.members[r.Name] = &member{stopWatching: func() {}}
+		a.members[r.Name] = &member{stopWatching: func() {}, requests: make(map[context.Context]context.CancelFunc)}
 	}
 	return a.members[r.Name]
 }
@@ -173,6 +175,9 @@ func (a *Arena) launch(ctx context.Context, r Replica) error {
 	} else {
 		m.stage.Store(serving)
 	}
+	if a.cfg.Ready != nil {
+		a.cancelRequests(m)
+	}
 	if err := a.cfg.Adapter.Start(ctx, r); err != nil {
 		return fmt.Errorf("start %s: %w", r.Name, err)
 	}
@@ -279,6 +284,32 @@ func (a *Arena) admits(r Replica) bool {
 	}
 	stage := a.member(r).stage.Load()
 	return stage == serving || stage == stopping
+}
+
+// requestContext limits a request to a replica. Call it before admits, so that a restart either
+// cancels the request or refuses it.
+func (a *Arena) requestContext(ctx context.Context, r Replica) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithTimeout(ctx, a.cfg.Timeout)
+	m := a.member(r)
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	m.requests[ctx] = cancel
+	return ctx, func() {
+		cancel()
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		delete(m.requests, ctx)
+	}
+}
+
+// cancelRequests cancels the requests to a replica's previous process. One that is still connecting,
+// as after a full backlog, would reach the next process before that is ready.
+func (a *Arena) cancelRequests(m *member) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, cancel := range m.requests {
+		cancel()
+	}
 }
 
 // awaitReady waits until every replica that has been started is ready. No fault may be active.

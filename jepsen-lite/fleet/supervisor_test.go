@@ -24,6 +24,7 @@ type mortal struct {
 	started time.Time
 	exitsAt time.Time
 	starts  int
+	hangs   bool // its writes never finish
 }
 
 func (m *mortal) Start(context.Context, Replica) error {
@@ -51,7 +52,14 @@ func (m *mortal) Kill(_ context.Context, r Replica) error   { return m.signal(r)
 func (m *mortal) Pause(_ context.Context, r Replica) error  { return m.signal(r) }
 func (m *mortal) Resume(_ context.Context, r Replica) error { return m.signal(r) }
 
-func (m *mortal) Write(context.Context, Replica, string, uint64) (Ack, error) { return Ack{}, nil }
+func (m *mortal) Terminate(context.Context, Replica) error { return nil }
+
+func (m *mortal) Write(ctx context.Context, _ Replica, _ string, _ uint64) (Ack, error) {
+	if m.hangs {
+		<-ctx.Done()
+	}
+	return Ack{}, ctx.Err()
+}
 
 // exit ends the process now, and sets the life of the next ones.
 func (m *mortal) exit(life time.Duration) {
@@ -177,6 +185,39 @@ func TestRestartedReplicaGetsNoRequestUntilItIsReady(t *testing.T) {
 		err := s.awaitReady(t.Context())
 		if _, refused := s.write(t.Context(), r, "k"); err != nil || refused != nil || time.Since(start) < time.Second {
 			t.Errorf("after %v: %v, %v", time.Since(start), err, refused)
+		}
+	})
+}
+
+func TestRequestDoesNotReachTheNextProcess(t *testing.T) {
+	supervised(t, errStatus, func(t *testing.T, s *target, service *mortal, r Replica) {
+		service.hangs = true
+		result := make(chan error)
+		go func() {
+			_, err := s.write(t.Context(), r, "k")
+			result <- err
+		}()
+		synctest.Wait()
+		if err := errors.Join(s.kill(t.Context(), r), s.start(t.Context(), r)); err != nil {
+			t.Fatal(err)
+		}
+		if err := <-result; !errors.Is(err, context.Canceled) {
+			t.Errorf("a write that was still connecting at the restart: %v", err)
+		}
+	})
+}
+
+// Otherwise a later fault would hit a replica that no longer exists.
+func TestStoppedReplicaLeavesAlthoughKeysAreNotServed(t *testing.T) {
+	supervised(t, errStatus, func(t *testing.T, s *target, service *mortal, r Replica) {
+		service.hangs = true
+		s.replicas = append(s.replicas, Replica{Name: "r2", Listen: r.Listen})
+		s.cfg.Keys = []string{"k"}
+		s.cfg.Grace = time.Second
+		d := &deployment{aimer: &aimer{target: s, ttl: time.Second, limit: time.Second}, keys: s.cfg.Keys, impact: new(impact)}
+		err := d.leave(t.Context(), r)
+		if !errors.As(err, new(*unservedError)) || !slices.Equal(names(s.replicas), []string{"r2"}) {
+			t.Errorf("the fleet is %q, with the error %v", names(s.replicas), err)
 		}
 	})
 }
