@@ -60,6 +60,7 @@ func NewJob[In any](a *App, name string, timeout time.Duration, run func(context
 // tenant's job of this kind with the same key, so a job can schedule its own next run. It
 // must do that last, because a job that has been replaced is not retried.
 //
+// Pass a delay as time.Now().Add(d), which is corrected if the replica's clock differs from the others'.
 // For 5 minutes after the clock of a lone replica has stepped forward, a job that is scheduled for
 // the next 5 minutes can start early; see docs/design/clocks.md.
 //

@@ -96,7 +96,7 @@ func (d *dataCall) sweep(ctx context.Context) error {
 	if err != nil {
 		d.warn(fmt.Sprintf("cannot tell whether expired data remains: %v", err))
 	} else if delay > 0 {
-		d.warn(fmt.Sprintf("history and kept copies that expired in the last %v may remain, because no other host has confirmed that this time has passed; later sweeps delete them", delay.Round(time.Minute)))
+		d.warn(fmt.Sprintf("history and kept copies that expired in the last %v may remain, because only a wall clock shows that this time has passed; later sweeps delete them", delay.Round(time.Minute)))
 		return d.did(store.id, "deleted the leftover objects and only the older part of the expired history")
 	}
 	return d.did(store.id, "deleted the expired history and the leftover objects")
