@@ -137,6 +137,17 @@ func (rf *Raft) LeadsOthers() bool {
 // must have started.
 func (rf *Raft) Current(server raft.ServerID) time.Time { return rf.transport.Current(server) }
 
+// Extend leaves the large request to a server at least the given time. Raft must have started.
+func (rf *Raft) Extend(server raft.ServerID, d time.Duration) { rf.transport.Extend(server, d) }
+
+// Receiving returns how many bytes have arrived of the requests whose rest this node is waiting for.
+func (rf *Raft) Receiving() int64 {
+	if rf.instance.Load() == nil {
+		return 0
+	}
+	return rf.transport.Receiving()
+}
+
 // Timeouts returns the node's current timeouts.
 func (rf *Raft) Timeouts() pace.Timeouts {
 	if t := rf.pacer.current.Load(); t != nil {

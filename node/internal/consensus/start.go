@@ -182,7 +182,7 @@ func (rf *Raft) openTransport(p *port.Port, directory Directory) *port.Transport
 		},
 		Heard:            rf.heard,
 		Responded:        rf.peers.Followed,
-		Replicated:       rf.peers.Replicated,
+		Replicating:      rf.peers.Replicating,
 		Resigned:         rf.hasResigned,
 		Yields:           rf.yields,
 		Left:             rf.failover.peerLeft,

@@ -1,11 +1,16 @@
 package monitor
 
 import (
+	"cmp"
+	"context"
+	"errors"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
 
+	"example.com/tenure/internal/wire"
 	"example.com/tenure/node/internal/consensus"
 	"example.com/tenure/node/internal/identity"
 	"example.com/tenure/node/internal/lifetime"
@@ -18,6 +23,17 @@ import (
 // minCommitPatience is the shortest time for which a leader waits for a commit before it resigns.
 // It exceeds the deadline of a small request, and leaves holders time to renew at the next leader.
 const minCommitPatience = 2 * time.Second
+
+var errNotArriving = errors.New("the data that this node has sent does not arrive")
+
+// A followerState is what a leader knows about a follower's ability to take entries.
+type followerState int
+
+const (
+	absent  followerState = iota // it is down, cut off or busy with its disk
+	working                      // it takes entries, however slowly
+	stuck                        // it responds, and has made no progress for the leader's patience
+)
 
 // A commitWatch is the state of watchCommits.
 type commitWatch struct {
@@ -42,30 +58,34 @@ func (m *Monitor) watchCommits() {
 }
 
 func (w *commitWatch) check(status consensus.Status) {
-	election := w.Raft.Timeouts().Election
-	patience := max(minCommitPatience, 4*election)
-	waited := w.waitedForCommit(status)
+	patience := max(minCommitPatience, 4*w.Raft.Timeouts().Election)
+	servers := w.Raft.Latest().Servers
+	states := make([]followerState, len(servers))
+	var examined sync.WaitGroup
+	for i, s := range servers {
+		examined.Go(func() { states[i] = w.examine(s, status.Term, patience) })
+	}
+	examined.Wait()
+	waited := w.waitedForCommit(w.Raft.Status())
 	var voters, responding int
-	var failing []string // of the responding voters
+	var failing []string // the stuck voters
 	warned := make(map[raft.ServerID]bool)
-	for _, s := range w.Raft.Latest().Servers {
-		peer := w.Peers.Get(s.ID)
+	for i, s := range servers {
+		replication := w.Peers.Get(s.ID).Replication
 		id, _ := identity.SplitServerID(s.ID)
-		responds := time.Since(peer.FollowedAt) < 2*election
-		fails := peer.Replication.Term == status.Term
-		warned[s.ID] = fails && (w.warned[s.ID] || responds && max(waited, time.Since(peer.Replication.Since)) >= patience)
+		warned[s.ID] = states[i] == stuck || w.warned[s.ID] && replication.Term == status.Term
 		if warned[s.ID] && !w.warned[s.ID] {
 			w.Log.Warn("a follower responds to heartbeats but does not take log entries: check the MTU, firewalls and proxies between the nodes, and the follower's log",
-				"peer", id, "addr", string(s.Address), "error", peer.Replication.Err)
+				"peer", id, "addr", string(s.Address), "received_bytes", replication.Received, "error", cmp.Or(replication.Err, errNotArriving))
 		}
 		if s.Suffrage != raft.Voter {
 			continue
 		}
 		voters++
-		if responds {
+		if states[i] != absent {
 			responding++
 		}
-		if responds && fails {
+		if states[i] == stuck {
 			failing = append(failing, id)
 		}
 	}
@@ -76,6 +96,39 @@ func (w *commitWatch) check(status consensus.Status) {
 		w.resignedTerm = status.Term
 		w.Raft.Resign(status.Term)
 	}
+}
+
+// examine returns a follower's state. If a request to it is overdue, examine asks the follower how
+// much has arrived, and keeps a request that advances from timing out.
+func (m *Monitor) examine(s raft.Server, term uint64, patience time.Duration) followerState {
+	silence := 2 * m.Raft.Timeouts().Election
+	peer := m.Peers.Get(s.ID)
+	overdue := peer.Replication.Term == term && time.Since(peer.Replication.Since) > lifetime.Grid/2
+	up := peer.Reachable || time.Since(peer.FollowedAt) < silence
+	var theirs State
+	var err error
+	if overdue && up {
+		ctx, cancel := context.WithTimeout(m.Life.Context(), silence)
+		defer cancel()
+		err = m.Conns.Ask(ctx, string(s.Address), wire.OpState, 0, &theirs)
+	}
+	if theirs.Receiving != nil && *theirs.Receiving > 0 {
+		m.Peers.Followed(s.ID) // it responds to no heartbeat while it waits for a snapshot's data
+	}
+	if theirs.Receiving != nil && m.Peers.Receiving(s.ID, *theirs.Receiving) {
+		m.Raft.Extend(s.ID, 2*patience)
+	}
+	peer = m.Peers.Get(s.ID)
+	switch r := peer.Replication; {
+	case time.Since(peer.FollowedAt) >= silence:
+		m.Peers.Absent(s.ID)
+		return absent
+	case r.Term != term || time.Since(r.Since) < patience:
+		return working
+	case err == nil && theirs.Receiving == nil && r.Err == nil:
+		return working // an older release reports no progress, so only a failure counts
+	}
+	return stuck
 }
 
 // waitedForCommit returns how long this leader has had an uncommitted entry without any commit.

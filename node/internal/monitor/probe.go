@@ -15,16 +15,25 @@ import (
 	"example.com/tenure/node/internal/peers"
 )
 
+// A State is a node's response to a probe.
+type State struct {
+	wire.State
+	// Receiving is how many bytes have arrived of the Raft requests whose rest the node is waiting
+	// for. Releases before 0.7.0 omit it.
+	Receiving *int64 `json:",omitempty"`
+}
+
 // StateAt answers another node that compares states.
-func (m *Monitor) StateAt(index uint64) *wire.State {
+func (m *Monitor) StateAt(index uint64) State {
 	applied, checksum := m.Machine.Checksum()
-	s := &wire.State{Applied: applied, Index: applied, Checksum: checksum, Version: m.Version, KnownMoves: m.Membership.KnownMoves()}
+	s := wire.State{Applied: applied, Index: applied, Checksum: checksum, Version: m.Version, KnownMoves: m.Membership.KnownMoves()}
 	s.SyncTime = m.Guard.SyncTime()
 	s.Starved = m.Starvation.direct.list()
 	if at, ok := m.Machine.ChecksumAt(index); ok {
 		s.Index, s.Checksum = index, at
 	}
-	return s
+	receiving := m.Raft.Receiving()
+	return State{State: s, Receiving: &receiving}
 }
 
 // compareStates notices that this node's state differs from the others' at an

@@ -29,8 +29,8 @@ type Peer struct {
 
 	// FollowedAt is when the peer last responded to a request of this node as its leader.
 	FollowedAt time.Time
-	// Replication is the zero value unless the latest attempt to send it the log has failed.
-	Replication ReplicationFailure
+	// Replication is the zero value while the peer has taken all that this node sent it as its leader.
+	Replication Replication
 
 	Probes
 
@@ -52,12 +52,14 @@ type Probes struct {
 	roundTrips *exposition.Histogram
 }
 
-// A ReplicationFailure describes consecutive requests in which a follower did not take the
-// leader's entries or snapshot.
-type ReplicationFailure struct {
-	Term  uint64    // of that leadership
-	Since time.Time // when the first one failed
-	Err   error     // of the latest one
+// A Replication describes the attempts to send a follower entries or a snapshot that it has not
+// taken yet.
+type Replication struct {
+	Term     uint64    // of that leadership
+	Since    time.Time // when the first attempt began, or the follower last had an excuse
+	Err      error     // of the latest attempt that failed
+	Received int64     // bytes of the current attempt, as last reported by the follower
+	broken   int       // attempts that failed after a part had arrived
 }
 
 // A oneWay is a period in which a peer responded to this node and sent nothing itself.

@@ -164,19 +164,52 @@ func (t *Table) Followed(server raft.ServerID) {
 	p.oneWay.extend(p.FollowedAt)
 }
 
-// Replicated records why a follower did not take the leader's entries or snapshot, or nil.
-func (t *Table) Replicated(server raft.ServerID, term uint64, failure error) {
+// Replicating records an attempt to send a follower entries or a snapshot. The caller passes done
+// the reason why the follower did not take them, or nil.
+func (t *Table) Replicating(server raft.ServerID, term uint64) (done func(failure error)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	r := &t.entry(server).Replication
-	switch {
-	case failure == nil:
-		*r = ReplicationFailure{}
-	case r.Term == term:
-		r.Err = failure
-	case r.Term < term:
-		*r = ReplicationFailure{Term: term, Since: time.Now(), Err: failure}
+	if r.Term < term {
+		*r = Replication{Term: term, Since: time.Now()}
 	}
+	return func(failure error) {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		switch {
+		case r.Term != term:
+		case failure == nil:
+			*r = Replication{}
+		default:
+			if r.Received > 0 {
+				r.broken++
+			}
+			r.Received = 0
+			r.Err = failure
+		}
+	}
+}
+
+// Receiving records how many bytes of the current attempt a follower has, and reports whether they
+// have grown. That is an excuse, unless two attempts have already broken off.
+func (t *Table) Receiving(server raft.ServerID, bytes int64) (grown bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	r := &t.entry(server).Replication
+	grown = bytes > r.Received
+	r.Received = bytes
+	if grown && r.broken < 2 {
+		r.Since = time.Now()
+	}
+	return grown
+}
+
+// Absent records that a follower does not respond to heartbeats, which excuses all earlier attempts.
+func (t *Table) Absent(server raft.ServerID) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	r := &t.entry(server).Replication
+	*r = Replication{Term: r.Term, Since: time.Now()}
 }
 
 // received records that bytes arrived on a connection that the peer opened.

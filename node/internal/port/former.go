@@ -28,6 +28,7 @@ func (t *Transport) drop(server raft.ServerID) {
 	s.draining.Store(&server)
 	defer s.draining.Store(nil)
 	s.dialled.Delete(server)
+	s.carrying.Delete(server)
 	s.port.conns.closeThose(func(c *conn) bool { return c.stream == s && c.to == server })
 	for range MaxPool {
 		// Term 0 makes the request harmless on a connection that was opened concurrently.

@@ -25,6 +25,9 @@ type streams struct {
 
 	dialled  sync.Map                      // has each raft.ServerID that Raft has dialled
 	draining atomic.Pointer[raft.ServerID] // must not be dialled now; see Transport.drop
+
+	carrying  sync.Map     // by raft.ServerID, the *stream of the latest request above chunkSize
+	receiving atomic.Int64 // see Transport.Receiving
 }
 
 func newStreams(p *Port, config TransportConfig) *streams {
@@ -65,7 +68,7 @@ func (p *Port) Disconnect(selected func(peer wire.Hello) bool) {
 // give hands an accepted stream to Raft's transport.
 func (s *streams) give(c *conn, peer wire.Hello) {
 	s.port.conns.markStream(c, s, peer.Addr, "")
-	s.handover.give(c, s.port.config.GreetingTime)
+	s.handover.give(&acceptedStream{conn: c, receiving: &s.receiving}, s.port.config.GreetingTime)
 	if s.ctx.Err() != nil {
 		_ = c.Close() // it may have been marked after Close looked
 	}
@@ -106,44 +109,11 @@ func (s *streams) connect(server raft.ServerID, timeout time.Duration) (net.Conn
 		c, failed := s.dial(ctx, server, addr, id, incarnation)
 		cancel()
 		if failed == nil {
-			return &stream{conn: c, extraTime: func() time.Duration { return s.extraTime(server) }}, nil
+			return &stream{conn: c, streams: s, server: server}, nil
 		}
 		err = failed
 	}
 	return nil, &dialError{err}
-}
-
-// perTimeout is how many bytes a link carries at least within the timeout of a
-// request.
-const perTimeout = 64 << 10
-
-// A stream is a connection for Raft's requests, one after the other. Each gets
-// more time for what it has to carry: Raft gives a vote and 32 entries of many
-// renewals the same, and over a slow link a follower would never catch up.
-type stream struct {
-	*conn
-	extraTime func() time.Duration
-	timeout   time.Duration
-	deadline  time.Time
-}
-
-// SetDeadline is net.Conn's. It begins a request.
-func (s *stream) SetDeadline(t time.Time) error {
-	if !t.IsZero() {
-		t = t.Add(s.extraTime())
-	}
-	s.timeout, s.deadline = time.Until(t), t
-	return s.conn.SetDeadline(t)
-}
-
-func (s *stream) Write(p []byte) (int, error) {
-	if !s.deadline.IsZero() {
-		s.deadline = s.deadline.Add(s.timeout * time.Duration(len(p)) / perTimeout)
-		if err := s.conn.SetDeadline(s.deadline); err != nil {
-			return 0, err
-		}
-	}
-	return s.conn.Write(p)
 }
 
 // dial connects to an address and makes sure that it is the node that is meant.

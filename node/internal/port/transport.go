@@ -78,10 +78,10 @@ type TransportConfig struct {
 	// Responded, if not nil, is called when a server responds to a heartbeat or accepts
 	// entries. It must not block.
 	Responded func(server raft.ServerID)
-	// Replicated, if not nil, is called after each request that replicates the log, with the
-	// reason why the server did not take it. That is nil if it did, and if it cannot be dialled.
-	// It must not block.
-	Replicated func(server raft.ServerID, term uint64, failure error)
+	// Replicating, if not nil, is called before each request that replicates the log. The function
+	// that it returns then gets the reason why the server did not take the request, or nil. Neither
+	// may block.
+	Replicating func(server raft.ServerID, term uint64) (done func(failure error))
 	// Resigned, if not nil, reports whether this node has given up its leadership of a term. It
 	// then sends nothing as that leader, so the others elect a new one. It must not block.
 	Resigned func(term uint64) bool
@@ -130,8 +130,8 @@ func (c TransportConfig) withDefaults() TransportConfig {
 	if c.TimeoutFor == nil {
 		c.TimeoutFor = func(raft.ServerID) time.Duration { return c.Timeout }
 	}
-	if c.Replicated == nil {
-		c.Replicated = func(raft.ServerID, uint64, error) {}
+	if c.Replicating == nil {
+		c.Replicating = func(raft.ServerID, uint64) func(error) { return func(error) {} }
 	}
 	if c.Resigned == nil {
 		c.Resigned = func(uint64) bool { return false }
@@ -258,6 +258,7 @@ func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, r
 	if hasUncommittedRemoval(req, id) || t.config.Withhold != nil && t.config.Withhold(id) {
 		return errWithheld
 	}
+	done := t.config.Replicating(id, req.Term)
 	began := time.Now()
 	sent, tries := *req, 0
 	send := func() error {
@@ -276,7 +277,7 @@ func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, r
 		return t.again(id, send)
 	})
 	// NoRetryBackoff marks a mismatch of the logs, which Raft resolves with older entries.
-	t.report(id, req.Term, err, resp.Success || resp.NoRetryBackoff || resp.Term > req.Term)
+	done(failure(err, resp.Success || resp.NoRetryBackoff || resp.Term > req.Term))
 	if err != nil || !resp.Success {
 		return err
 	}
@@ -295,12 +296,12 @@ func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, r
 	return t.config.Stored(req.Entries[len(req.Entries)-1].Index)
 }
 
-// report passes the result of a request that replicates the log to Replicated.
-func (t *Transport) report(server raft.ServerID, term uint64, err error, taken bool) {
+// failure returns why a server did not take a request that replicates the log, or nil.
+func failure(err error, taken bool) error {
 	if err == nil && !taken {
-		err = errRejected
+		return errRejected
 	}
-	t.config.Replicated(server, term, err)
+	return err
 }
 
 // Current returns when a server last told this leader that it has all committed
@@ -339,7 +340,6 @@ func (t *Transport) reach(peer raft.ServerID, term uint64, send func() error) er
 		if !errors.As(err, &undialled) || !t.config.Needs(peer, term) || t.config.Silenced() {
 			return err
 		}
-		t.config.Replicated(peer, term, nil) // the peer is absent, which is another symptom
 		select {
 		case <-time.After(reachPoll):
 		case <-t.stop:
@@ -399,9 +399,10 @@ func (t *Transport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress,
 	if t.config.Resigned(req.Term) {
 		return errResigned
 	}
+	done := t.config.Replicating(id, req.Term)
 	// What can't be dialled has read nothing of the data.
 	err := t.reach(id, req.Term, func() error { return t.NetworkTransport.InstallSnapshot(id, target, req, resp, data) })
-	t.report(id, req.Term, err, resp.Success || resp.Term > req.Term)
+	done(failure(err, resp.Success || resp.Term > req.Term))
 	if err != nil && strings.Contains(err.Error(), outdated) && t.config.SnapshotOutdated != nil {
 		t.config.SnapshotOutdated()
 	}
