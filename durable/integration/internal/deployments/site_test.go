@@ -275,7 +275,11 @@ func (s *site) serves(began time.Time) {
 		}
 		return len(tenants) == 3
 	})
-	s.Logf("serving after %v", time.Since(began).Round(time.Second))
+	took := time.Since(began).Round(time.Second)
+	if took > serveAgain { // the scenario's own steps may have used up the time
+		s.Errorf("serving only after %v, want at most %v", took, serveAgain)
+	}
+	s.Logf("serving after %v", took)
 }
 
 // verify checks the writes, the epochs, the job and the deletion.
