@@ -47,7 +47,7 @@ func (l *link) open(conn net.Conn, config Config) {
 	l.ended = make(chan struct{})
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.beat = time.AfterFunc(l.config.PingInterval, l.onBeat)
+	l.beat = time.AfterFunc(l.untilBeat(), l.onBeat)
 }
 
 // put queues a frame. It is called with the lock held; the caller wakes the
@@ -168,6 +168,16 @@ func (l *link) Read(p []byte) (int, error) {
 	return l.conn.Read(p)
 }
 
+// beatSlots is the number of instants per PingInterval at which links beat. A wakeup costs more
+// than a beat or a pong, so links share wakeups. With one slot, all clients would ping together.
+const beatSlots = 10
+
+// untilBeat returns the time until the slot that is nearest to one PingInterval from now.
+func (l *link) untilBeat() time.Duration {
+	now := time.Now()
+	return now.Add(l.config.PingInterval).Round(l.config.PingInterval / beatSlots).Sub(now)
+}
+
 // onBeat runs once a PingInterval.
 func (l *link) onBeat() {
 	heard := l.heard.Swap(false)
@@ -192,7 +202,7 @@ func (l *link) onBeat() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.err == nil {
-		l.beat.Reset(l.config.PingInterval)
+		l.beat.Reset(l.untilBeat())
 	}
 }
 
