@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"example.com/tenure"
 	"example.com/tenure/client"
 	"example.com/tenure/internal/freeport"
 
@@ -74,4 +75,45 @@ func newBenchCluster(b *testing.B) (addrs []string) {
 		}
 	}
 	return addrs
+}
+
+// BenchmarkRenew renews 20,000 tenures in batches of 1,000, through a client and three nodes.
+// An operation is one batch.
+func BenchmarkRenew(b *testing.B) {
+	const owners, batch = 20, 1000
+	ctx := context.Background()
+	client, err := client.Dial(client.Config{Addrs: newBenchCluster(b)})
+	if err != nil {
+		b.Fatal(err)
+	}
+	defer client.Close()
+	requests := make([]tenure.RenewRequest, owners)
+	for i := range requests {
+		acquires := tenure.AcquireRequest{Owner: fmt.Sprintf("replica-%d/snm6slf2exjod275", i)}
+		for k := range batch {
+			acquires.Asks = append(acquires.Asks, tenure.Ask{Key: fmt.Sprintf("tenant-%017d", i*batch+k), RequestID: "1", TTL: time.Second})
+		}
+		requests[i].Owner = acquires.Owner
+		for _, r := range client.Acquire(ctx, acquires) {
+			if r.Err != nil {
+				b.Fatal(r.Err)
+			}
+			requests[i].Renewals = append(requests[i].Renewals, tenure.Renewal{Key: r.Grant.Record.Key, Epoch: r.Grant.Record.Epoch, TTL: time.Second})
+		}
+	}
+	b.ReportAllocs()
+	b.ResetTimer()
+	var next atomic.Int64
+	var wg sync.WaitGroup
+	for range 3 {
+		wg.Go(func() {
+			for i := next.Add(1); i <= int64(b.N); i = next.Add(1) {
+				if err := client.Renew(ctx, requests[i%owners])[0].Err; err != nil {
+					b.Error(err)
+					return
+				}
+			}
+		})
+	}
+	wg.Wait()
 }

@@ -256,6 +256,7 @@ func (h *handler) proposeLease(req *wire.Request, b route.Batch, s *leader.Seque
 	}
 	ask := &leader.Request{Commands: b.Commands, Waits: b.Waits, Done: func(r *leader.Request) {
 		h.replyLease(req, b, r.Results)
+		r.Recycle()
 	}}
 	submit(req, s, ask)
 }

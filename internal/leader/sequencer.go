@@ -12,6 +12,7 @@ import (
 	"example.com/tenure/fsm"
 	"example.com/tenure/internal/machine"
 	"example.com/tenure/internal/quota"
+	"example.com/tenure/internal/spare"
 )
 
 // Config is what a [Sequencer] needs.
@@ -100,7 +101,7 @@ func New(cfg Config) *Sequencer {
 // Submit queues a request. An error is definite: nothing of the request was or
 // will be proposed, and Done is not called.
 func (s *Sequencer) Submit(req *Request) error {
-	req.Results = make([]tenure.Result, len(req.Commands))
+	req.Results = spare.Results.Make(len(req.Commands))
 	req.open = len(req.Commands)
 	req.answered, req.proposed = make([]bool, req.open), make([]bool, req.open)
 	s.mu.Lock()
@@ -339,6 +340,14 @@ type Request struct {
 	arrived  time.Duration    // on the leader's clock
 	attempts map[int]*attempt // of the commands that wait in a queue
 	ended    bool             // the caller has gone: nothing is proposed for it any more
+}
+
+// Recycle offers the request's commands and results for reuse. Only Done may call it. The
+// sequencer reads no command of a request that is done.
+func (r *Request) Recycle() {
+	spare.Commands.Free(r.Commands)
+	spare.Results.Free(r.Results)
+	r.Results = nil // End may still be called
 }
 
 func (r *Request) command(item int) *fsm.Command { return &r.Commands[item] }

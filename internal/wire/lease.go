@@ -22,11 +22,7 @@ import (
 // sent by key, owner and epoch: the number that a leader has given one is left
 // out. The error is a [*NotSent] that says what can't be sent at all.
 func AppendLeaseRequest(dst []byte, commands []fsm.Command, waits []time.Duration) ([]byte, error) {
-	commands = withoutNumbers(commands)
-	if err := checkCommands(commands); err != nil {
-		return dst, &NotSent{Err: err}
-	}
-	entry, err := fsm.AppendEntry(make([]byte, 0, 96+40*len(commands)), commands) // fits short names
+	entry, err := entryOf(commands)
 	if err != nil {
 		return dst, &NotSent{Err: err}
 	}
@@ -38,6 +34,18 @@ func AppendLeaseRequest(dst []byte, commands []fsm.Command, waits []time.Duratio
 			ErrOverload, len(commands), size, MaxRequest)}
 	}
 	return out, nil
+}
+
+func entryOf(commands []fsm.Command) ([]byte, error) {
+	room := make([]byte, 0, 96+40*len(commands)) // fits short names
+	if entry, ok := appendRenewals(room, commands); ok {
+		return entry, nil
+	}
+	commands = withoutNumbers(commands)
+	if err := checkCommands(commands); err != nil {
+		return nil, err
+	}
+	return fsm.AppendEntry(room, commands)
 }
 
 // withoutNumbers returns the commands without their numbers, in a copy if any
@@ -102,15 +110,23 @@ func DecodeLeaseRequest(p []byte) ([]fsm.Command, []time.Duration, error) {
 	if c.err != nil {
 		return nil, nil, c.err
 	}
-	commands, err := fsm.DecodeEntry(entry)
+	commands, err := commandsOf(entry)
 	if err != nil {
-		return nil, nil, err
-	}
-	if err := checkCommands(commands); err != nil {
 		return nil, nil, err
 	}
 	waits, err := c.waits(len(commands))
 	return commands, waits, err
+}
+
+func commandsOf(entry []byte) ([]fsm.Command, error) {
+	if renewals := decodeRenewals(entry); renewals != nil {
+		return renewals, nil
+	}
+	commands, err := fsm.DecodeEntry(entry)
+	if err != nil {
+		return nil, err
+	}
+	return commands, checkCommands(commands)
 }
 
 func (c *cursor) waits(n int) ([]time.Duration, error) {
