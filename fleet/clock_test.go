@@ -1,6 +1,7 @@
 package fleet_test
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -121,6 +122,53 @@ func TestNoRequestRunsOnAClockThatHasStepped(t *testing.T) {
 			})
 		}
 	}
+}
+
+func TestASlowMoveFromAWrongClockFailsNoRequest(t *testing.T) {
+	a := &agenda{seal: map[string]uint64{}, pending: map[string][]time.Time{}, ran: map[string][]firing{}}
+	slowMoves := func(c *fleet.Config[*book]) {
+		c.MaxClosing = 1
+		closeBook := c.Close
+		c.Close = func(b *book) error {
+			time.Sleep(500 * time.Millisecond)
+			return closeBook(b)
+		}
+	}
+	inWorld(t, 1, 0, onDemand(fleet.Demand{Idle: time.Hour}, a.configure, slowMoves), func(w *world, all []*replica) {
+		bad := w.joinSkewed("bad", 0)
+		time.Sleep(time.Minute)
+		requestAll(all[0], "t", 80)
+		bad.set(fortyDays)
+		var requests sync.WaitGroup
+		for i := range 80 {
+			requests.Go(func() { all[0].expect(fmt.Sprint("t", i), 200) })
+		}
+		requests.Wait()
+		if w.loads()["bad"] == 0 {
+			w.Error("the tenants have moved too quickly for this test")
+		}
+		time.Sleep(time.Minute)
+	})
+}
+
+func TestANestedCallDoesNotWaitForAClockMove(t *testing.T) {
+	withClocks(t, 1, func(w *world, all []*replica, _ *agenda) {
+		bad := w.joinSkewed("bad", 0)
+		time.Sleep(time.Minute)
+		requestAll(all[0], "t", 40)
+		tenant := "t0"
+		for i := 1; i < 40 && w.ownerOf(tenant) != bad.replica; i++ {
+			tenant = fmt.Sprint("t", i)
+		}
+		start := time.Now()
+		w.must(bad.Do(w.Context(), tenant, func(ctx context.Context, _ *book) error {
+			bad.set(fortyDays)
+			return bad.Do(ctx, tenant, func(context.Context, *book) error { return nil })
+		}))
+		if took := time.Since(start); took > 100*time.Millisecond {
+			w.Errorf("the request took %v", took)
+		}
+	})
 }
 
 func TestRequestsContinueIfEveryClockSteps(t *testing.T) {

@@ -74,6 +74,7 @@ func Join[T any](ctx context.Context, cfg Config[T]) (*Fleet[T], error) {
 		attrs: url.Values{state.AttrProtocol: {state.Protocol}, state.AttrClock: {state.ClockRight}}, reannounce: make(chan struct{}, 1),
 		clock: clocks.Of(ctx),
 	}
+	f.attrs.Set(state.AttrClockHost, clocks.Host())
 	if demand != nil {
 		f.attrs.Set(state.AttrDemand, strconv.Itoa(demand.MaxOpen))
 	}

@@ -36,6 +36,7 @@ type Query struct {
 	attempt *progress // the latest attempt to open the tenant that the request waited for
 	counted bool      // by the follower
 	current bool      // the attempt began after the request, so its refusal applies
+	timed   bool      // a timer ends its wait in awaitsClockMove
 }
 
 // A Referral names the replica that must serve a request.
@@ -216,12 +217,17 @@ func (s *Tenants[T]) stalledOwner(name string) *state.Peer {
 	if age >= stall {
 		return t.Owner
 	}
-	time.AfterFunc(stall-age, func() {
+	s.notifyAfter(stall-age, name)
+	return nil
+}
+
+// notifyAfter makes the requests that wait for a tenant check again after a delay.
+func (s *Tenants[T]) notifyAfter(delay time.Duration, name string) {
+	time.AfterFunc(delay, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.notify(s.lookup(name))
 	})
-	return nil
 }
 
 // responsible reports whether this replica should acquire a tenant that it does

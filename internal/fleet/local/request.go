@@ -33,8 +33,8 @@ func (s *Tenants[T]) admit(ctx context.Context, q *Query, r *record[T]) *Request
 	if p.lease.AssertHeld() != nil || p.opened.Err() != nil {
 		return nil // another replica may have the tenant, or what Open started has stopped
 	}
-	if s.Alarms != nil && s.Clock.HasJustStrayed() && s.table.HasClockRefuge(s.Me) {
-		return nil // the request would schedule work by a wrong clock, and its tenant is about to move
+	if s.awaitsClockMove(ctx, q) {
+		return nil
 	}
 	c := &Request[T]{tenants: s, tenancy: p}
 	c.request = request{route: q.Route, timeout: q.Timeout, ctx: requestContext{Context: ctx, tenant: r.name, lease: p.lease, tenancy: p.ctx, gate: c}}
@@ -56,6 +56,25 @@ func (s *Tenants[T]) admit(ctx context.Context, q *Query, r *record[T]) *Request
 		}
 	}
 	return c
+}
+
+// awaitsClockMove reports whether a request waits for its tenant to move, because it would schedule
+// work by a wrong clock. Tenants move in batches, so it waits only until half of Patience is left.
+// A nested call does not wait, because the move may be waiting for its caller. The caller holds the lock.
+func (s *Tenants[T]) awaitsClockMove(ctx context.Context, q *Query) bool {
+	moves := s.Alarms != nil && s.Clock.HasJustStrayed() && s.table.HasClockRefuge(s.Me)
+	if !moves || Nested(ctx) {
+		return false
+	}
+	wait := s.Work.Patience / 2
+	if !q.Deadline.IsZero() {
+		wait = time.Until(q.Deadline) - wait
+	}
+	if wait > 0 && !q.timed {
+		q.timed = true
+		s.notifyAfter(wait, q.Tenant)
+	}
+	return wait > 0
 }
 
 // Lease returns the tenant's lease.
