@@ -107,15 +107,21 @@ func (s *Store) readClock(ctx context.Context) (cautiousClock, error) {
 	if err != nil {
 		return c, err
 	}
+	if clocks.IsConfirmed(ctx) {
+		last = sweepRecord{} // as in a first sweep, only the fleet can contradict the clock
+	}
 	latest := leap{To: now.UTC(), Length: last.unmeasured(now)}
 	if floor, ok := s.fleetTime(); ok {
 		latest.Length = max(latest.Length, now.Sub(floor))
 	}
-	c.leaps = slices.DeleteFunc(slices.Clone(last.Leaps), func(l leap) bool {
-		undone := l.To.Sub(now) > l.Length/2
-		superseded := l.Length <= latest.Length
-		return undone || superseded
-	})
+	for _, l := range last.Leaps {
+		if undone := l.To.Sub(now); undone > l.Length/2 { // the clock may still be ahead by the rest
+			l = leap{To: latest.To, Length: l.Length - undone}
+		}
+		if l.Length > max(latest.Length, clocks.Slack) {
+			c.leaps = append(c.leaps, l)
+		}
+	}
 	if latest.Length > clocks.Slack {
 		c.leaps = append(c.leaps, latest)
 	}

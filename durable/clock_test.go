@@ -242,6 +242,34 @@ func TestACorrectedFastClockDelaysNoDeletion(t *testing.T) {
 	})
 }
 
+func TestAPartlyCorrectedClockDeletesNothingEarly(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := sweptStore(t)
+		leaveTraces(t, durable.New(b))
+		must(t, onHost(b, 40*day).Sweep(t.Context()))
+		expectWholePeriods(t, b, onHost(b, 8*time.Hour))
+	})
+}
+
+func TestAnOperatorConfirmsTheClock(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, b := t.Context(), sweptStore(t)
+		leaveTraces(t, durable.New(b))
+		time.Sleep(20 * time.Hour)
+		must(t, errors.Join(durable.New(b).SetRetention(ctx, nil, "", time.Hour), durable.New(b).Sweep(ctx)))
+		wantTraces(t, b, "history run copy")
+		must(t, durable.New(b).Sweep(clocks.WithConfirmed(ctx)))
+		wantTraces(t, b, "copy")
+		wantNoDelay(t, durable.New(b))
+
+		cluster, fast := newSite(t), onHost(b, 40*day)
+		must(t, fast.Bind(ctx, cluster, "shop"))
+		cluster.publishClock("other")
+		must(t, errors.Join(fast.Bind(ctx, cluster, "shop"), fast.Sweep(clocks.WithConfirmed(ctx))))
+		wantTraces(t, b, "copy")
+	})
+}
+
 func wantNoDelay(t *testing.T, store *durable.Store) {
 	t.Helper()
 	if delay, err := store.SweepDelay(t.Context()); delay != 0 || err != nil {

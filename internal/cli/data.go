@@ -45,7 +45,7 @@ type dataCall struct {
 	args               []string
 	store, from, fleet *string
 	upTo               uint64
-	empty              *bool
+	empty, trustClock  *bool
 	where              *place
 
 	at                                            durable.Point
@@ -76,7 +76,7 @@ var dataActions = []dataAction{
 	{"export", "", []string{"KEY", "PATH"}, []string{"store", "at"}, (*dataCall).export},
 	{"verify", "", nil, []string{"store"}, (*dataCall).verify},
 	{"copy", "", []string{"FROM", "TO"}, nil, (*dataCall).copy},
-	{"sweep", "", nil, []string{"store"}, (*dataCall).sweep},
+	{"sweep", "", nil, []string{"store", "trust-clock"}, (*dataCall).sweep},
 	{"retention", "", []string{"[PERIOD]"}, []string{"store", "fleet"}, (*dataCall).retention},
 	{"compression", "", []string{"[on|off]"}, []string{"store", "fleet"}, (*dataCall).compression},
 	{"keep-deleted", "", []string{"[PERIOD]"}, []string{"store", "fleet"}, (*dataCall).keepDeleted},
@@ -122,6 +122,7 @@ func prepareData(c *call) action {
 	})
 	d.fleet = c.text(flagRow{name: "fleet", value: "NAME", usage: "the fleet (default: the one that the store names)"}, tenure.ValidateKey)
 	d.empty = c.toggle("empty", "accept a store without keys")
+	d.trustClock = c.toggle("trust-clock", "confirm that the clocks are right, and delete all that has expired")
 	c.add(flagRow{name: "at", value: "TIME", usage: `a bookmark, 03:12, "2025-01-31 03:12", RFC 3339 or "90m ago"`}, d.setAt)
 	c.add(flagRow{name: "changed-before", value: "TIME", usage: "with --all or --tenants, keep tenants that first changed after this time"}, func(text string) (err error) {
 		d.changedBefore, err = c.instant("changed_before", text)

@@ -41,6 +41,8 @@ be empty or an earlier copy. Repeat the command to update the copy or to resume.
 `},
 	{"sweep", "delete expired history now", `
 Deletes the history and the kept copies that have expired. A service does so daily.
+In case a clock is wrong, it keeps what has expired since the last sweep. If this host's
+clock is right, and no replica's was behind, --trust-clock deletes that too.
 
   tenure data sweep
 `},

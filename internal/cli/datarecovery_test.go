@@ -165,7 +165,8 @@ func TestSweepSaysThatItKeepsExpiredHistory(t *testing.T) {
 			t.Fatal(err)
 		}
 	})
-	s.data(0, `(?s)only the older part.*expired in the last \d+h\w+ may remain`, "sweep")
+	s.data(0, `(?s)only the older part.*expired in the last \d+h\w+ may remain.*sweep --trust-clock`, "sweep")
+	s.data(0, `deleted the expired history`, "sweep", "--trust-clock")
 }
 
 func TestRetentionStartsEveryHistoryImmediately(t *testing.T) {

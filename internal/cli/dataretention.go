@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"example.com/tenure/durable"
+	"example.com/tenure/internal/fleet/clocks"
 	"example.com/tenure/internal/input"
 	"example.com/tenure/internal/repair"
 )
@@ -82,6 +83,11 @@ func (d *dataCall) sweep(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	remedy := "to delete them now, check this host's clock and run: tenure data sweep --trust-clock" + d.repeated
+	if *d.trustClock {
+		ctx = clocks.WithConfirmed(ctx)
+		remedy = "compare this host's clock with the replicas', which may be behind it"
+	}
 	_, stop := d.startProgress("sweeping")
 	compactErr := d.cluster().Compact(ctx, store.repair)
 	err = store.Sweep(ctx)
@@ -96,7 +102,7 @@ func (d *dataCall) sweep(ctx context.Context) error {
 	if err != nil {
 		d.warn(fmt.Sprintf("cannot tell whether expired data remains: %v", err))
 	} else if delay > 0 {
-		d.warn(fmt.Sprintf("history and kept copies that expired in the last %v may remain, because only a wall clock shows that this time has passed; later sweeps delete them", delay.Round(time.Minute)))
+		d.warn(fmt.Sprintf("history and kept copies that expired in the last %v may remain, because only a wall clock shows that this time has passed; later sweeps delete them; %s", delay.Round(time.Minute), remedy))
 		return d.did(store.id, "deleted the leftover objects and only the older part of the expired history")
 	}
 	return d.did(store.id, "deleted the expired history and the leftover objects")

@@ -78,3 +78,13 @@ func List(ctx context.Context, cluster keyspace.Lister, fleet keys.Fleet) (readi
 
 // Confirms reports whether a listed reading is within Slack of a time.
 func (r Reading) Confirms(now time.Time) bool { return now.Sub(r.Time).Abs() <= Slack }
+
+type confirmedKey struct{}
+
+// WithConfirmed returns the context of a sweep whose operator has confirmed the wall clocks.
+func WithConfirmed(ctx context.Context) context.Context {
+	return context.WithValue(ctx, confirmedKey{}, true)
+}
+
+// IsConfirmed reports whether ctx comes from [WithConfirmed].
+func IsConfirmed(ctx context.Context) bool { return ctx.Value(confirmedKey{}) != nil }
