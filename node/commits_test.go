@@ -424,6 +424,23 @@ func TestLeaderStaysWithSlowFollowerDisks(t *testing.T) {
 	})
 }
 
+// After a long failure, Raft pauses for seconds before it sends the next request.
+func TestFollowerIsNotStuckAfterItsDiskHung(t *testing.T) {
+	onSite(t, "the disk hangs for 30 s", func(site *site) {
+		s := newNarrowSite(site, narrowing{})
+		disks := s.simulateDisks()
+		s.bootstrap(threeNodes...)
+		heal := disks["n3"].Hang()
+		s.must(s.acquireMany("n1", 10, time.Minute))
+		time.Sleep(30 * time.Second)
+		heal()
+		time.Sleep(20 * time.Second)
+		if s.logged("does not take log entries") > 0 {
+			s.Errorf("the leader has warned of a follower:\n%s", &s.log)
+		}
+	})
+}
+
 func TestResignedLeaderReturnsAsLastResort(t *testing.T) {
 	onSite(t, "the followers cannot reach each other", func(site *site) {
 		s := newNarrowSite(site, narrowing{})

@@ -106,11 +106,10 @@ func (m *Monitor) examine(s raft.Server, term uint64, patience time.Duration) fo
 	overdue := peer.Replication.Term == term && time.Since(peer.Replication.Since) > lifetime.Grid/2
 	up := peer.Reachable || time.Since(peer.FollowedAt) < silence
 	var theirs State
-	var err error
 	if overdue && up {
 		ctx, cancel := context.WithTimeout(m.Life.Context(), silence)
 		defer cancel()
-		err = m.Conns.Ask(ctx, string(s.Address), wire.OpState, 0, &theirs)
+		_ = m.Conns.Ask(ctx, string(s.Address), wire.OpState, 0, &theirs) // the progress is then unknown, as with an older release
 	}
 	if theirs.Receiving != nil && *theirs.Receiving > 0 {
 		m.Peers.Followed(s.ID) // it responds to no heartbeat while it waits for a snapshot's data
@@ -125,8 +124,8 @@ func (m *Monitor) examine(s raft.Server, term uint64, patience time.Duration) fo
 		return absent
 	case r.Term != term || time.Since(r.Since) < patience:
 		return working
-	case err == nil && theirs.Receiving == nil && r.Err == nil:
-		return working // an older release reports no progress, so only a failure counts
+	case r.Err == nil && (!r.Sending || theirs.Receiving == nil):
+		return working // Raft pauses, or the progress is unknown, so only a failure counts
 	}
 	return stuck
 }

@@ -57,6 +57,7 @@ type Probes struct {
 type Replication struct {
 	Term     uint64    // of that leadership
 	Since    time.Time // when the first attempt began, or the follower last had an excuse
+	Sending  bool      // an attempt is in progress
 	Err      error     // of the latest attempt that failed
 	Received int64     // bytes of the current attempt, as last reported by the follower
 	broken   int       // attempts that failed after a part had arrived

@@ -173,6 +173,9 @@ func (t *Table) Replicating(server raft.ServerID, term uint64) (done func(failur
 	if r.Term < term {
 		*r = Replication{Term: term, Since: time.Now()}
 	}
+	if r.Term == term {
+		r.Sending = true
+	}
 	return func(failure error) {
 		t.mu.Lock()
 		defer t.mu.Unlock()
@@ -184,6 +187,7 @@ func (t *Table) Replicating(server raft.ServerID, term uint64) (done func(failur
 			if r.Received > 0 {
 				r.broken++
 			}
+			r.Sending = false
 			r.Received = 0
 			r.Err = failure
 		}
@@ -209,7 +213,7 @@ func (t *Table) Absent(server raft.ServerID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	r := &t.entry(server).Replication
-	*r = Replication{Term: r.Term, Since: time.Now()}
+	*r = Replication{Term: r.Term, Since: time.Now(), Sending: r.Sending}
 }
 
 // received records that bytes arrived on a connection that the peer opened.

@@ -1,6 +1,7 @@
 package port
 
 import (
+	"net"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -14,7 +15,7 @@ import (
 const (
 	// perTimeout is how many bytes of a request add one timeout to its deadline.
 	perTimeout = 64 << 10
-	// chunkSize limits each write. TLS delivers only whole records, so a larger one would hide
+	// chunkSize limits each write, except on plain TCP. TLS delivers only whole records, so a larger one would hide
 	// the progress on a slow link.
 	chunkSize = 4 << 10
 )
@@ -52,9 +53,13 @@ func (s *stream) Write(p []byte) (written int, err error) {
 	}
 	allowance := s.timeout * time.Duration(len(p)) / perTimeout
 	err = s.moveDeadline(func(deadline time.Time) time.Time { return deadline.Add(allowance) })
+	size := chunkSize
+	if _, plain := s.Conn.(*net.TCPConn); plain {
+		size = len(p)
+	}
 	for err == nil && written < len(p) {
 		var n int
-		n, err = s.conn.Write(p[written:min(written+chunkSize, len(p))])
+		n, err = s.conn.Write(p[written:min(written+size, len(p))])
 		written += n
 	}
 	return written, err
