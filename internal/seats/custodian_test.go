@@ -18,13 +18,23 @@ import (
 	"example.com/tenure/node"
 )
 
+// slowlyNoTenants delays an init until all other replicas have begun theirs.
+func slowlyNoTenants(context.Context) (uint64, error) {
+	time.Sleep(3 * time.Second)
+	return 0, nil
+}
+
 func TestAutomaticCreation(t *testing.T) {
 	simulateWithStore(t, func(l storeLab) {
 		l.store.set(func() { l.store.down = true })
-		l.launchMany(2)
-		blind := l.config()
-		blind.Seeds = nil
-		l.launch(blind)
+		for _, blind := range []bool{false, true, true} {
+			cfg := l.config()
+			cfg.StoredEpoch = slowlyNoTenants
+			if blind {
+				cfg.Seeds = nil
+			}
+			l.launch(cfg)
+		}
 		time.Sleep(20 * time.Second)
 		l.refused(l.running[0].Ready(), "automatic recovery waits: cannot use the store's record")
 
@@ -49,10 +59,7 @@ func TestUnsharedStoresGetOneCluster(t *testing.T) {
 		for range 3 {
 			cfg := l.config()
 			cfg.Record = storeView{new(memoryStore), cfg.Node.ID}
-			cfg.StoredEpoch = func(context.Context) (uint64, error) {
-				time.Sleep(time.Second) // all have surveyed the others by then
-				return 0, nil
-			}
+			cfg.StoredEpoch = slowlyNoTenants
 			l.start(cfg)
 		}
 		l.ready(l.running...)
@@ -279,6 +286,24 @@ func TestStoreOutageReplacesNoCluster(t *testing.T) {
 			l.kept(cluster)
 		})
 	}
+}
+
+// The voters lose the store first, and the challenger only during the last round.
+func TestOutageInTheLastRoundReplacesNoCluster(t *testing.T) {
+	simulateWithStore(t, func(l storeLab) {
+		cluster := l.deploy(4)
+		heal := l.isolate(l.spares()[0])
+		l.cutFromStore(l.voters()...)
+		l.awaitRound(challengeRounds)
+		l.store.set(func() { l.store.down = true })
+		time.Sleep(2 * roundTime)
+		l.store.set(func() { l.store.down = false })
+		time.Sleep(4 * time.Second) // the voters' connections return last
+		l.cutFromStore()
+		l.until(15*time.Second, "no challenge", func() bool { return l.store.record().Challenge == 0 })
+		heal()
+		l.kept(cluster)
+	})
 }
 
 // A voter that responds after the reservation still prevents the recovery.
