@@ -369,6 +369,9 @@ func TestEnvironmentOnADumpReplacesNoCluster(t *testing.T) {
 		l.running = without(l.running, staging)
 		defer l.kill(staging)
 		restarted := l.voters()
+		if len(restarted) == 0 {
+			l.Fatal("the voters have yielded to the other environment")
+		}
 		l.lose(restarted...)
 		for _, r := range restarted {
 			l.launch(r.cfg)
