@@ -382,7 +382,8 @@ func (d *disorder) run(settle func()) {
 	time.Sleep(rest)
 	page, err := d.store.List(d.Context(), tenure.Listing{Limit: tenure.MaxListing})
 	left := slices.DeleteFunc(page.Views, func(v tenure.View) bool {
-		return strings.HasPrefix(v.Record.Key, "books/t/") || strings.HasPrefix(v.Record.Key, "books/m/") || v.Record.Key == "books/planner"
+		isClock := v.Record.Held && strings.HasPrefix(v.Record.Key, "books/counts/"+v.Record.Owner+`/{"clock":`)
+		return isClock || strings.HasPrefix(v.Record.Key, "books/t/") || strings.HasPrefix(v.Record.Key, "books/m/") || v.Record.Key == "books/planner"
 	})
 	if s := all[0].Status(); err != nil || len(left) > 0 || d.count() != before || len(s.Unserved)+len(s.Moves) > 0 || len(s.Replicas) != disordered {
 		d.Errorf("at rest %d tenants move, and there are %+v, %v; %+v", d.count()-before, left, err, s)
