@@ -65,6 +65,7 @@ func TestScripts(t *testing.T) {
 			RequireExplicitExec: true,
 			Setup: func(env *testscript.Env) error {
 				env.Setenv(raceVariable, os.Getenv(raceVariable))
+				env.Setenv("SOON_MILLIS", fmt.Sprint(time.Now().Add(5*time.Minute).UnixMilli()))
 				shared.export(env.Setenv)
 				env.Values[scriptKey{}] = newScript(env.Vars)
 				return nil
