@@ -10,6 +10,7 @@ import (
 	"example.com/tenure"
 	"example.com/tenure/fsm"
 	"example.com/tenure/internal/outcome"
+	"example.com/tenure/internal/spare"
 )
 
 // A Store is a [tenure.Store] over a Router. Nodes and clients embed it, and
@@ -24,7 +25,17 @@ func (v Store) Acquire(ctx context.Context, req tenure.AcquireRequest) []tenure.
 
 // Renew implements [tenure.Store].
 func (v Store) Renew(ctx context.Context, req tenure.RenewRequest) []tenure.Result {
-	return v.router.route(ctx, Batch{Commands: fsm.Renewals(req)})
+	commands := spare.Commands.Make(len(req.Renewals))
+	for i, r := range req.Renewals {
+		c := &commands[i]
+		c.Kind, c.Owner = fsm.Renew, req.Owner
+		c.Key, c.Epoch, c.TTL = r.Key, r.Epoch, r.TTL
+	}
+	results := v.router.route(ctx, Batch{Commands: commands})
+	if ctx.Err() == nil { // else a leader in this process may still have the commands
+		spare.Commands.Free(commands)
+	}
+	return results
 }
 
 // Release implements [tenure.Store]. It is not sent again once it may have been
@@ -185,6 +196,7 @@ func (c *routing) try(ctx context.Context, count int) {
 		}
 	}
 	c.open = append(still, c.open[count:]...)
+	spare.Results.Free(results)
 }
 
 // waitsLeft takes the time that this call has spent already off the waits.

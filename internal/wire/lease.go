@@ -12,6 +12,7 @@ import (
 	"example.com/tenure"
 	"example.com/tenure/fsm"
 	"example.com/tenure/internal/invalid"
+	"example.com/tenure/internal/spare"
 )
 
 // AppendLeaseRequest appends what OpLease takes: the length of a log entry, the
@@ -192,7 +193,7 @@ func DecodeLeaseAnswer(p []byte, commands []fsm.Command) ([]tenure.Result, error
 		return nil, explainOldNode(err)
 	}
 	c := cursor{data: body}
-	results := make([]tenure.Result, len(commands))
+	results := spare.Results.Make(len(commands))
 	var index uint64
 	for i := range results {
 		results[i] = c.result(&commands[i], &index)
