@@ -34,6 +34,7 @@ func (s *Sequencer) settle(e *entry, o Outcome) {
 	for _, req := range e.reads {
 		req.finish(o.Applied.Index, nil)
 	}
+	o.Applied.Recycle()
 }
 
 func (s *Sequencer) settleOne(from source, c *fsm.Command, r *fsm.Result) {

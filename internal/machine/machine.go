@@ -55,8 +55,6 @@ type Machine struct {
 	counts    [fsm.Cluster + 1][fsm.Invalid + 1]atomic.Uint64 // commands, by kind and result
 	takeovers atomic.Uint64
 	highest   atomic.Uint64 // epoch that was granted or renewed
-
-	scratch []fsm.Result // of a follower's Apply; only the apply goroutine uses it
 }
 
 // Pass takes in an entry that holds no commands.
@@ -82,6 +80,11 @@ type Applied struct {
 	Results []fsm.Result // one for each command, in order
 }
 
+var recycled = sync.Pool{New: func() any { return new(Applied) }}
+
+// Recycle lets a later Apply reuse a. Nothing may read it afterwards.
+func (a *Applied) Recycle() { recycled.Put(a) }
+
 // Lead says whether this node proposes entries, so that their results are
 // wanted.
 func (m *Machine) Lead(leading bool) { m.leading.Store(leading) }
@@ -97,19 +100,17 @@ type Entry struct {
 // too if nothing can be applied any more, and then the outcome is unknown.
 func (m *Machine) Apply(entry Entry) *Applied {
 	leading := m.leading.Load()
-	dst := m.scratch[:0]
-	if leading {
-		dst = nil
-	}
-	results, err := m.apply(entry, dst)
+	applied := recycled.Get().(*Applied)
+	results, err := m.apply(entry, applied.Results[:0])
 	if err != nil {
 		m.cfg.Fail(err)
 		return nil
 	}
+	*applied = Applied{Index: entry.Index, Results: results}
 	if leading {
-		return &Applied{Index: entry.Index, Results: results}
+		return applied
 	}
-	m.scratch = results
+	applied.Recycle()
 	return nil
 }
 
