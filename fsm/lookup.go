@@ -27,18 +27,12 @@ func (s *State) Lookup(key string) Lookup {
 	return s.describe(slot, key)
 }
 
-// numberOf returns the number of the tenure that stands for a key, owner and
-// epoch. It allocates nothing.
-func (s *State) numberOf(hashed uint64, key, owner string, epoch uint64) (Number, bool) {
-	slot, known := s.lookupHashed(hashed, key)
-	if !known || !s.held(slot) {
-		return Number{}, false
+// giveNumber gives a command the number of the tenure in its key's slot, if that tenure stands
+// and has the command's owner and epoch.
+func (s *State) giveNumber(c *Command, slot uint32) {
+	if t := s.row(slot); s.held(slot) && t.epoch == c.Epoch && s.owners.name(t.owner) == c.Owner {
+		c.Number = s.number(slot)
 	}
-	t := s.row(slot)
-	if t.epoch != epoch || s.owners.name(t.owner) != owner {
-		return Number{}, false
-	}
-	return s.number(slot), true
 }
 
 // IsRequest reports whether the owner's request made the key's present or last
@@ -122,10 +116,30 @@ const translateAhead = 256
 // any of them up, so that the processor waits for many at a time.
 func (s *State) Translate(commands []Command) {
 	for len(commands) > 0 {
-		n := min(len(commands), translateAhead)
-		s.translate(commands[:n])
+		n := s.translateNeighbors(commands)
+		if n < min(len(commands), fewNeighbors) {
+			n = min(len(commands), translateAhead)
+			s.translate(commands[:n])
+		}
 		commands = commands[n:]
 	}
+}
+
+// fewNeighbors is the length below which a run of neighbors suggests that the keys are scattered.
+const fewNeighbors = 2
+
+// translateNeighbors translates the first commands as long as their keys are in consecutive
+// slots, as those of one acquire usually are, and returns their count. It hashes only one key.
+func (s *State) translateNeighbors(commands []Command) int {
+	slot, _ := s.lookup(commands[0].Key)
+	for i := range commands {
+		if _, t := s.at(slot); t == nil || string(s.key(slot)) != commands[i].Key {
+			return i
+		}
+		s.giveNumber(&commands[i], slot)
+		slot++
+	}
+	return len(commands)
 }
 
 func (s *State) translate(commands []Command) {
@@ -135,12 +149,8 @@ func (s *State) translate(commands []Command) {
 	}
 	s.touch(hashes[:len(commands)])
 	for i := range commands {
-		c := &commands[i]
-		if c.Epoch == 0 {
-			continue
-		}
-		if n, ok := s.numberOf(hashes[i], c.Key, c.Owner, c.Epoch); ok {
-			c.Number = n
+		if slot, known := s.lookupHashed(hashes[i], commands[i].Key); known {
+			s.giveNumber(&commands[i], slot)
 		}
 	}
 }
