@@ -131,7 +131,7 @@ const fewNeighbors = 2
 // translateNeighbors translates the first commands as long as their keys are in consecutive
 // slots, as those of one acquire usually are, and returns their count. It hashes only one key.
 func (s *State) translateNeighbors(commands []Command) int {
-	slot, _ := s.lookup(commands[0].Key)
+	slot, _ := s.lookup(commands[0].Key) // any slot is a safe guess, because the loop compares each key
 	for i := range commands {
 		if _, t := s.at(slot); t == nil || string(s.key(slot)) != commands[i].Key {
 			return i

@@ -63,7 +63,8 @@ func (v Store) Forget(ctx context.Context, req tenure.ForgetRequest) []tenure.Re
 // Its answer has a result for each command. A result that is unavailable and
 // not maybe applied is definite: the command can be sent again at will.
 type Endpoint interface {
-	// Lease blocks until there is an answer or ctx ends.
+	// Lease blocks until there is an answer or ctx ends. The caller owns the results and reuses
+	// them. It also reuses b, so Lease may keep b after it returns only if ctx is cancelled.
 	Lease(ctx context.Context, b Batch) []tenure.Result
 }
 
