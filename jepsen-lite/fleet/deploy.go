@@ -199,9 +199,12 @@ func (d *deployment) shutDown(ctx context.Context, t *attempt) error {
 			return err
 		}
 	}
-	direct := t.stream(ctx, t.write, d.writtenKeys(), []Replica{t.victim, t.victim}, 0)
+	written, twice := d.writtenKeys(), []Replica{t.victim, t.victim}
+	direct := t.stream(ctx, t.write, written, twice, 0)
+	untilSignal := t.stream(ctx, t.write, d.keys[len(written):], twice, 0) // every key has writes in flight at the signal
 	rivals := t.stream(ctx, t.write, t.keys, t.others, 0)
 	nemesis.Sleep(ctx, burstTime)
+	time.AfterFunc(stepDelay/4, untilSignal.stop)
 	time.AfterFunc(t.ttl/8, direct.stop)
 	time.AfterFunc(t.ttl/8, rivals.stop)
 	done := t.waiting(t.victim.Name+" to exit", t.cfg.Grace)
