@@ -236,8 +236,9 @@ func TestLoneReplicaDistrustsAStep(t *testing.T) {
 		r.set(0)
 		w.expectWrongClocks()
 		a.expect(w, "ann", 1, 15*time.Second)
+		time.Sleep(time.Second) // the next survey and the scheduler's pause can take exactly the 15 s that have passed
 		if w.count() != opened+1 {
-			w.Error("the tenant was not reopened after the clock was set back")
+			w.Errorf("the tenant was reopened %d times after the clock was set back, want once", w.count()-opened)
 		}
 
 		r.set(fortyDays) // this step lasts, so it was a correction
