@@ -204,6 +204,9 @@ func (d *deployment) shutDown(ctx context.Context, t *attempt) error {
 	untilSignal := t.stream(ctx, t.write, d.keys[len(written):], twice, 0) // every key has writes in flight at the signal
 	rivals := t.stream(ctx, t.write, t.keys, t.others, 0)
 	nemesis.Sleep(ctx, burstTime)
+	if len(written) == 0 {
+		untilSignal.stop() // no later write may tell this replica that it has lost a key
+	}
 	time.AfterFunc(stepDelay/4, untilSignal.stop)
 	time.AfterFunc(t.ttl/8, direct.stop)
 	time.AfterFunc(t.ttl/8, rivals.stop)
