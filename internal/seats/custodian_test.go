@@ -292,13 +292,19 @@ func TestStoreOutageReplacesNoCluster(t *testing.T) {
 func TestOutageInTheLastRoundReplacesNoCluster(t *testing.T) {
 	simulateWithStore(t, func(l storeLab) {
 		cluster := l.deploy(4)
-		heal := l.isolate(l.spares()[0])
+		challenger := l.spares()[0]
+		heal := l.isolate(challenger)
 		l.cutFromStore(l.voters()...)
 		l.awaitRound(challengeRounds)
+		time.Sleep(3 * urgentReads) // the round begins when the challenger has read its own write
 		l.store.set(func() { l.store.down = true })
 		time.Sleep(2 * roundTime)
 		l.store.set(func() { l.store.down = false })
-		time.Sleep(4 * time.Second) // the voters' connections return last
+		l.awaitRound(challengeRounds + 1)
+		if challenger.ownStatus().Seats.Operating {
+			l.Fatal("a recovery began without another round")
+		}
+		time.Sleep(3 * time.Second) // the voters' connections return last
 		l.cutFromStore()
 		l.until(15*time.Second, "no challenge", func() bool { return l.store.record().Challenge == 0 })
 		heal()
