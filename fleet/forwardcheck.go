@@ -4,6 +4,10 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
+	"net"
+	"os"
+	"slices"
+	"strings"
 	"time"
 
 	"example.com/tenure/internal/fleet/httpproxy"
@@ -31,13 +35,42 @@ type evidence struct {
 // Otherwise the error names an address and the likely cause, and [Status] soon lists it too.
 //
 // It also returns nil if there is no other replica, or if the others are at fault, so that a
-// broken fleet does not block the rollout of its fix. Keep a new replica unready until the
-// first nil, as package service does. Later errors can be the fault of other replicas. The
-// server at Config.Addr must be running.
+// broken fleet does not block the rollout of its fix. So it does in a Kubernetes pod whose DNS
+// name will exist only once it is ready. Keep a new replica unready until the first nil, as
+// package service does. Later errors can be the fault of other replicas. The server at
+// Config.Addr must be running.
 func (f *Fleet[T]) CheckForwarding(ctx context.Context) error {
-	err := f.exchangeWithAny(ctx, f.soundPeers())
+	peers := f.soundPeers()
+	err := f.exchangeWithAny(ctx, peers)
+	if err != nil && f.nameAwaitsReadiness(ctx, peers) {
+		err = nil
+	}
 	f.noteLink("readiness", err)
 	return err
+}
+
+// nameAwaitsReadiness reports whether this replica is a pod whose name does not exist yet. By
+// default, a headless Service publishes only ready pods. The peers must use the same Service,
+// so that a rollout with a misspelled one still stops.
+func (f *Fleet[T]) nameAwaitsReadiness(ctx context.Context, peers []*ElsewhereError) bool {
+	hasOtherDomain := func(p *ElsewhereError) bool { return domainOf(p.Owner.Addr) != domainOf(f.cfg.Addr) }
+	if os.Getenv("KUBERNETES_SERVICE_HOST") == "" || slices.ContainsFunc(peers, hasOtherDomain) {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	conn, err := f.peers.local.Dial(ctx, "tcp", httpproxy.HostPort(f.cfg.Addr))
+	if err == nil {
+		_ = conn.Close()
+	}
+	var lookup *net.DNSError
+	return errors.As(err, &lookup) && lookup.IsNotFound
+}
+
+// domainOf returns an address's host without its first label.
+func domainOf(addr string) string {
+	_, domain, _ := strings.Cut(httpproxy.ParseAddr(addr).Hostname(), ".")
+	return domain
 }
 
 // soundPeers returns the other replicas, except those that are known to be at fault.

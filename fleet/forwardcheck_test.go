@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -120,6 +121,38 @@ func TestCheckForwarding(t *testing.T) {
 				}
 				if causes := linkCauses(t, f.store, "f"); !strings.Contains(causes, c.want) {
 					t.Errorf("the problems are %q, want %q", causes, c.want)
+				}
+			})
+		})
+	}
+}
+
+func TestNameThatExistsOnlyOnceThePodIsReady(t *testing.T) {
+	for name, c := range map[string]struct {
+		old, new, kubernetes string
+		unpublished          []string
+		passes               bool
+	}{
+		"rollout":            {"r0.notes", "r1.notes", "10.96.0.1", []string{"r1.notes:80"}, true},
+		"first deployment":   {"r0.notes", "r1.notes", "10.96.0.1", []string{"r0.notes:80", "r1.notes:80"}, true},
+		"misspelled Service": {"r0.notes", "r1.nots", "10.96.0.1", []string{"r1.nots:80"}, false},
+		"not a pod":          {"r0.notes", "r1.notes", "", []string{"r1.notes:80"}, false},
+		"the peer's name":    {"r0.notes", "r1.notes", "10.96.0.1", []string{"r0.notes:80"}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Setenv("KUBERNETES_SERVICE_HOST", c.kubernetes)
+			callTest(t, func(t *testing.T, calls *callFleet) {
+				dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
+					if slices.Contains(c.unpublished, addr) {
+						return nil, &net.OpError{Op: "dial", Err: &net.DNSError{Err: "no such host", Name: addr, IsNotFound: true}}
+					}
+					return calls.dial(ctx, network, addr)
+				}
+				resolve := func(cfg *fleet.Config[string]) { cfg.Transport = &http.Transport{DialContext: dial} }
+				calls.join(c.old, true, resolve)
+				err := checkFor(0, calls.join(c.new, true, resolve))
+				if (err == nil) != c.passes {
+					t.Errorf("got %v, want a pass: %t", err, c.passes)
 				}
 			})
 		})
