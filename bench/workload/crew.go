@@ -24,8 +24,8 @@ type crew struct {
 	leases  []*holder.Lease
 }
 
-// hire starts holders that hold n leases together.
-func hire(ctx context.Context, c *cluster.Cluster, holders, n int) (*crew, error) {
+// hire starts holders that hold n leases together. It completes cfg for each of them.
+func hire(ctx context.Context, c *cluster.Cluster, cfg holder.Config, holders, n int) (*crew, error) {
 	w := &crew{}
 	var mu sync.Mutex
 	var wg sync.WaitGroup
@@ -36,7 +36,7 @@ func hire(ctx context.Context, c *cluster.Cluster, holders, n int) (*crew, error
 		turn <- struct{}{}
 		wg.Go(func() {
 			defer func() { <-turn }()
-			client, h, leases, err := hireOne(ctx, c.Addrs, from, to)
+			client, h, leases, err := hireOne(ctx, c.Addrs, cfg, from, to)
 			mu.Lock()
 			defer mu.Unlock()
 			errs[i] = err
@@ -53,15 +53,16 @@ func hire(ctx context.Context, c *cluster.Cluster, holders, n int) (*crew, error
 	return w, nil
 }
 
-func hireOne(ctx context.Context, addrs []string, from, to int) (*client.Client, *holder.Holder, []*holder.Lease, error) {
+func hireOne(ctx context.Context, addrs []string, cfg holder.Config, from, to int) (*client.Client, *holder.Holder, []*holder.Lease, error) {
 	client, err := client.Dial(client.Config{Addrs: addrs})
 	if err != nil {
 		return nil, nil, nil, err
 	}
-	h, err := holder.New(holder.Config{
-		Store: client, Replica: fmt.Sprintf("replica-%d", from), TTL: renewTTL,
-		Clock: tenure.MonotonicClock(), // every gate is asked every two seconds, and the other clock is dear on some virtual machines
-	})
+	cfg.Store = client
+	cfg.Replica = fmt.Sprintf("replica-%d", from)
+	cfg.TTL = renewTTL
+	cfg.Clock = tenure.MonotonicClock() // every gate is asked every two seconds, and the other clock is dear on some virtual machines
+	h, err := holder.New(cfg)
 	if err != nil {
 		return nil, nil, nil, err
 	}

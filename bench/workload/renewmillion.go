@@ -11,6 +11,7 @@ import (
 
 	"example.com/tenure/bench/cluster"
 	"example.com/tenure/bench/contender"
+	"example.com/tenure/holder"
 )
 
 // renewMillion holds a million leases with a TTL of ten seconds by a hundred
@@ -49,7 +50,9 @@ func (b *Bench) hold(ctx context.Context, system string, n int, d time.Duration,
 		return false, err
 	}
 	defer c.Close()
-	w, err := hire(ctx, c, b.Holders, n)
+	// The holders have no lifelines, as in a fleet. They share one scheduler here, so one delay
+	// would start a hundred lifelines, whose ticks would then starve the ordinary renewals.
+	w, err := hire(ctx, c, holder.Config{DisableLifeline: true}, b.Holders, n)
 	if err != nil {
 		return false, fmt.Errorf("%s: %d leases: %w", system, n, err)
 	}

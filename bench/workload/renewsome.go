@@ -12,6 +12,7 @@ import (
 
 	"example.com/tenure/bench/cluster"
 	"example.com/tenure/bench/contender"
+	"example.com/tenure/holder"
 )
 
 // etcdSharedLease attaches all keys of a holder to one lease, as most etcd users do. The
@@ -77,7 +78,7 @@ func (k *keeper) begin(ctx context.Context, b *Bench) error {
 	if k.system != contender.Tenure {
 		return k.beginEtcd(ctx, b)
 	}
-	w, err := hire(ctx, k.home, b.Holders, b.Leases)
+	w, err := hire(ctx, k.home, holder.Config{}, b.Holders, b.Leases)
 	if err != nil {
 		return err
 	}
