@@ -158,7 +158,7 @@ func (r *Replica) openLogs() {
 		r.log.Warn("ignoring an unknown environment variable", "name", miss.Name, "similar", miss.Meant)
 	}
 	if files, ok := o.TLS.Credentials.(*auth.FileSet); ok && o.TLSCert != "" {
-		files.Warn = func(err error) { r.log.Warn("keeping the previous certificates", "error", err) }
+		files.Warn = func(err error) { r.log.Warn("cannot reload the certificates", "error", err) }
 	}
 	if o.tokens != "" {
 		o.TLS.Tokens.Warn = func(err error) { r.log.Warn("cannot reload --tokens", "error", err) }

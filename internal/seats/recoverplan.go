@@ -89,7 +89,7 @@ func planRecovery(req httpapi.RecoverRequest, found survey) (p recoveryPlan, err
 	}
 	newest, survived := p.survivor()
 	if survived && p.hasMajority(newest.Members) {
-		return p, refuse("a majority of the voters runs, and can elect a leader without a recovery: check their logs, disks and network")
+		return p, refuse("a majority of the voters runs, and can elect a leader without a recovery: if none has just finished, check their logs, disks and network")
 	}
 	if !survived && p.old.LargestTTLMillis == 0 {
 		return p, refuse("no replica knows the old cluster's largest TTL: pass --largest-ttl, which is %v unless it was changed", DefaultLargestTTL)
