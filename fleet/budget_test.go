@@ -18,6 +18,7 @@ type heap struct {
 	own, cache int64 // of each tenant
 	retains    bool  // freed memory is reused, but never returned
 	closeTime  time.Duration
+	burst      bool // requests follow each other without a pause, and so without a measurement
 
 	mu      sync.Mutex
 	other   int64
@@ -87,7 +88,9 @@ func (h *heap) run(t *testing.T, closes bool, test func(w *world, readAll func(t
 					h.set(b, h.own+h.cache)
 					return nil
 				}))
-				time.Sleep(10 * time.Millisecond)
+				if !h.burst {
+					time.Sleep(10 * time.Millisecond)
+				}
 			}
 		})
 	})
@@ -100,7 +103,7 @@ func TestOpenTenantsFitIntoMemory(t *testing.T) {
 			tenants          int
 			minOpen, maxOpen int
 		}{
-			"all fit":             {1, 1, 300, 300, 300},
+			"all fit":             {1, 1, 240, 240, 240},
 			"caches are too much": {1, 4, 500, 500, 500},
 			"too many tenants":    {2, 3, 1000, 250, 450},
 			"no caches":           {4, 0, 1000, 120, 225},
@@ -118,6 +121,18 @@ func TestOpenTenantsFitIntoMemory(t *testing.T) {
 			})
 		}
 	}
+}
+
+func TestRequestsCannotOutrunTheLimitOnCaches(t *testing.T) {
+	h := &heap{own: 1, cache: 4}
+	h.run(t, true, func(w *world, readAll func(int)) {
+		readAll(400)
+		h.burst = true
+		readAll(400)
+		if _, peak := h.totals(); peak > 900 {
+			w.Errorf("the peak was %d", peak)
+		}
+	})
 }
 
 func TestExplicitMaxOpenWins(t *testing.T) {

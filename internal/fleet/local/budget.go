@@ -13,7 +13,7 @@ import (
 
 // These are shares of the tightest resource; see docs/design/on-demand.md.
 const (
-	trimAbove    = 0.65
+	trimAbove    = 0.50
 	closeAbove   = 0.80
 	criticalUse  = 0.92
 	nextStep     = 0.02 // the growth that causes the next reduction
@@ -24,6 +24,8 @@ const (
 	measureEvery = 50 * time.Millisecond
 	// A replica keeps at least these many tenants cached and open, whatever else uses its memory.
 	minCached, minOpen = 8, 32
+	// allCached is the limit on the cached tenants while memory is plentiful.
+	allCached = 1 << 30
 	// trimBatch limits the concurrent calls of Trim, and trimTimeout their duration.
 	trimBatch, trimTimeout = 128, time.Second
 )
@@ -54,15 +56,14 @@ func BudgetOf[T any](ctx context.Context) *Budget[T] {
 // reuse freed memory but may never return it, so only further growth reduces the limits again.
 type governor[T any] struct {
 	*onDemand[T]
-	trigger   float64 // the share above which the limits fall
-	maxCached int
-	warned    time.Time
+	trigger float64 // the share above which the limits fall
+	warned  time.Time
 }
 
 // govern follows the budget until the replica closes.
 func (d *onDemand[T]) govern() {
 	s := d.s
-	g := &governor[T]{onDemand: d, trigger: trimAbove, maxCached: d.MaxOpen}
+	g := &governor[T]{onDemand: d, trigger: trimAbove}
 	for pause := measureEvery; s.Work.Life.Err() == nil; task.Sleep(s.Work.Life, pause) {
 		began := time.Now()
 		usage := s.Budget.Measure()
@@ -72,7 +73,7 @@ func (d *onDemand[T]) govern() {
 		g.closeExcess()
 		idle := g.takeExcessCaches()
 		s.mu.Unlock()
-		g.trim(idle)
+		s.trim(idle...)
 		if reduced {
 			debug.FreeOSMemory() // or the heap would go on growing to twice its former size
 		}
@@ -84,16 +85,16 @@ func (d *onDemand[T]) govern() {
 // adjust reports whether it has reduced a limit.
 func (g *governor[T]) adjust(usage memory.Usage) (reduced bool) {
 	share, slots := usage.Share(), &g.slots
-	before := g.maxCached + slots.limit
+	before := slots.maxCached + slots.limit
 	if share > g.trigger {
 		g.trigger = min(share+nextStep, criticalUse)
-		g.maxCached = max(min(g.maxCached, slots.cached)/2, minCached)
+		slots.maxCached = max(min(slots.maxCached, slots.cached)/2, minCached)
 		closing := len(slots.taken) > slots.limit // the previous reduction has not had its effect
 		if share > closeAbove && g.s.Budget.Closes && !closing {
 			slots.limit = max(min(slots.limit, len(slots.taken))*4/5, minOpen)
 			g.warn(usage)
 		}
-		return g.maxCached+slots.limit < before
+		return slots.maxCached+slots.limit < before
 	}
 	if share < closeAbove-releaseBelow {
 		g.trigger = min(g.trigger, closeAbove)
@@ -102,7 +103,7 @@ func (g *governor[T]) adjust(usage memory.Usage) (reduced bool) {
 	}
 	if share < trimAbove-releaseBelow {
 		g.trigger = trimAbove
-		g.maxCached = min(g.maxCached+g.maxCached/100+1, g.MaxOpen)
+		slots.maxCached = min(slots.maxCached+slots.maxCached/100+1, allCached)
 	}
 	return false
 }
@@ -125,9 +126,11 @@ func (g *governor[T]) closeExcess() {
 	}
 }
 
-// takeExcessCaches returns the least recently used idle tenants that must free their caches.
+// takeExcessCaches returns the least recently used idle tenants that must free their caches. It
+// leaves some room below the limit, so that newly active tenants can replace them.
 func (g *governor[T]) takeExcessCaches() (idle []T) {
-	for e := g.slots.byUse.Front(); e != nil && g.slots.cached > g.maxCached && len(idle) < trimBatch; e = e.Next() {
+	keep := g.slots.maxCached - g.slots.maxCached/16 - 1
+	for e := g.slots.byUse.Front(); e != nil && g.slots.cached > keep && len(idle) < trimBatch; e = e.Next() {
 		slot := e.Value.(*slot)
 		if !slot.cached {
 			continue
@@ -140,12 +143,14 @@ func (g *governor[T]) takeExcessCaches() (idle []T) {
 	return idle
 }
 
-func (g *governor[T]) trim(idle []T) {
-	ctx, cancel := context.WithTimeout(g.s.Work.Life, trimTimeout)
+// trim frees the caches of tenants. Requests can fill caches much faster than the governor
+// measures, so one that finds no room below the limit calls this itself.
+func (s *Tenants[T]) trim(tenants ...T) {
+	ctx, cancel := context.WithTimeout(s.Work.Life, trimTimeout)
 	defer cancel()
 	var calls sync.WaitGroup
-	for _, tenant := range idle {
-		calls.Go(func() { g.s.Budget.Trim(ctx, tenant) })
+	for _, tenant := range tenants {
+		calls.Go(func() { s.Budget.Trim(ctx, tenant) })
 	}
 	calls.Wait()
 }

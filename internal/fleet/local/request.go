@@ -24,6 +24,7 @@ type Request[T any] struct {
 	tenants *Tenants[T]
 	tenancy *tenancy[T]
 	syncErr atomic.Pointer[syncError] // the first failure of Sync
+	trims   bool                      // the tenant must free its caches afterwards
 }
 
 // admit is where every request enters, and Run where it leaves. It returns nil if the
@@ -49,7 +50,7 @@ func (s *Tenants[T]) admit(ctx context.Context, q *Query, r *record[T]) *Request
 		s.follower.note(r, q.Entry, c.began)
 	}
 	if p.slot != nil {
-		p.slot.setCached(true)
+		c.trims = !p.slot.claimCache()
 		if c.background = IsBackground(ctx); !c.background {
 			p.slot.promote()
 			p.slot.touch(c.began)
@@ -125,6 +126,9 @@ func (c *Request[T]) MarkSocket() { c.socket.Store(true) }
 
 // Leave ends the request. A caller that does not call Run must call it.
 func (c *Request[T]) Leave() {
+	if c.trims {
+		c.tenants.trim(c.tenancy.value)
+	}
 	c.Slot.Release()
 	c.ctx.end()
 	c.tenancy.requests.leave(&c.request)

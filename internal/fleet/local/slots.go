@@ -11,6 +11,7 @@ type slots struct {
 	taken      map[string]*slot
 	background int       // taken slots that only background work has used
 	cached     int       // taken slots whose tenants have been used since their caches were freed
+	maxCached  int       // of those
 	repaid     bool      // the latest freed slot went to no request, because too many were taken
 	byUse      list.List // of taken slots, least recently used first
 	queue      list.List // of requested slots, oldest first
@@ -100,6 +101,13 @@ func (r *slot) setCached(cached bool) {
 		r.of.cached--
 	}
 	r.cached = cached
+}
+
+// claimCache reports whether the tenant may keep the caches that a request is about to fill.
+func (r *slot) claimCache() bool {
+	r.setCached(false)
+	r.setCached(r.of.cached < r.of.maxCached)
+	return r.cached
 }
 
 // touch makes a taken slot the most recently used.
