@@ -35,16 +35,17 @@ type evidence struct {
 // Otherwise the error names an address and the likely cause, and [Status] soon lists it too.
 //
 // It also returns nil if there is no other replica, or if the others are at fault, so that a
-// broken fleet does not block the rollout of its fix. So it does in a Kubernetes pod whose DNS
-// name will exist only once it is ready. Keep a new replica unready until the first nil, as
-// package service does. Later errors can be the fault of other replicas. The server at
-// Config.Addr must be running.
+// broken fleet does not block the rollout of its fix. A Kubernetes pod whose DNS name will exist
+// only once it is ready checks only the first direction. Keep a new replica unready until the
+// first nil, as package service does. Later errors can be the fault of other replicas. The
+// server at Config.Addr must be running.
 func (f *Fleet[T]) CheckForwarding(ctx context.Context) error {
 	peers := f.soundPeers()
-	err := f.exchangeWithAny(ctx, peers)
-	if err != nil && f.nameAwaitsReadiness(ctx, peers) {
-		err = nil
+	exchange := f.exchange
+	if f.nameAwaitsReadiness(ctx, peers) {
+		exchange = f.reach
 	}
+	err := succeedWithAny(ctx, peers, exchange)
 	f.noteLink("readiness", err)
 	return err
 }
@@ -54,7 +55,7 @@ func (f *Fleet[T]) CheckForwarding(ctx context.Context) error {
 // so that a rollout with a misspelled one still stops.
 func (f *Fleet[T]) nameAwaitsReadiness(ctx context.Context, peers []*ElsewhereError) bool {
 	hasOtherDomain := func(p *ElsewhereError) bool { return domainOf(p.Owner.Addr) != domainOf(f.cfg.Addr) }
-	if os.Getenv("KUBERNETES_SERVICE_HOST") == "" || slices.ContainsFunc(peers, hasOtherDomain) {
+	if os.Getenv("KUBERNETES_SERVICE_HOST") == "" || len(peers) == 0 || slices.ContainsFunc(peers, hasOtherDomain) {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
@@ -63,6 +64,10 @@ func (f *Fleet[T]) nameAwaitsReadiness(ctx context.Context, peers []*ElsewhereEr
 	if err == nil {
 		_ = conn.Close()
 	}
+	return isMissingName(err)
+}
+
+func isMissingName(err error) bool {
 	var lookup *net.DNSError
 	return errors.As(err, &lookup) && lookup.IsNotFound
 }
@@ -96,14 +101,14 @@ func (f *Fleet[T]) soundPeers() (sound []*ElsewhereError) {
 	return sound
 }
 
-// exchangeWithAny returns nil if there is no peer, or at the first successful exchange.
-func (f *Fleet[T]) exchangeWithAny(ctx context.Context, peers []*ElsewhereError) (err error) {
+// succeedWithAny returns nil if there is no peer, or at the first successful exchange.
+func succeedWithAny(ctx context.Context, peers []*ElsewhereError, exchange func(context.Context, *ElsewhereError) error) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*probeTimeout)
 	defer cancel()
 	results := make(chan error, checkedPeers)
 	tried := min(len(peers), checkedPeers)
 	for _, i := range rand.Perm(len(peers))[:tried] {
-		go func() { results <- f.exchange(ctx, peers[i]) }()
+		go func() { results <- exchange(ctx, peers[i]) }()
 	}
 	for range tried {
 		err = <-results
@@ -112,6 +117,15 @@ func (f *Fleet[T]) exchangeWithAny(ctx context.Context, peers []*ElsewhereError)
 		}
 	}
 	return err
+}
+
+// reach probes a peer. It excuses one that has no name yet, as when all pods start together.
+func (f *Fleet[T]) reach(ctx context.Context, to *ElsewhereError) error {
+	err := f.probe(ctx, to, false)
+	if err == nil || isMissingName(err) {
+		return nil
+	}
+	return explainLink("cannot reach replica "+to.Owner.Replica, to.Owner.Addr, err)
 }
 
 // exchange probes a peer, and then connects to this replica's own address through that peer.

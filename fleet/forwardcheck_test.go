@@ -136,6 +136,7 @@ func TestNameThatExistsOnlyOnceThePodIsReady(t *testing.T) {
 		"rollout":            {"r0.notes", "r1.notes", "10.96.0.1", []string{"r1.notes:80"}, true},
 		"first deployment":   {"r0.notes", "r1.notes", "10.96.0.1", []string{"r0.notes:80", "r1.notes:80"}, true},
 		"misspelled Service": {"r0.notes", "r1.nots", "10.96.0.1", []string{"r1.nots:80"}, false},
+		"blocked port":       {"blocked.notes", "r1.notes", "10.96.0.1", []string{"r1.notes:80"}, false},
 		"not a pod":          {"r0.notes", "r1.notes", "", []string{"r1.notes:80"}, false},
 		"the peer's name":    {"r0.notes", "r1.notes", "10.96.0.1", []string{"r0.notes:80"}, false},
 	} {
@@ -145,6 +146,9 @@ func TestNameThatExistsOnlyOnceThePodIsReady(t *testing.T) {
 				dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
 					if slices.Contains(c.unpublished, addr) {
 						return nil, &net.OpError{Op: "dial", Err: &net.DNSError{Err: "no such host", Name: addr, IsNotFound: true}}
+					}
+					if addr == "blocked.notes:80" {
+						return nil, context.DeadlineExceeded
 					}
 					return calls.dial(ctx, network, addr)
 				}
