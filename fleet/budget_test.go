@@ -135,6 +135,20 @@ func TestRequestsCannotOutrunTheLimitOnCaches(t *testing.T) {
 	})
 }
 
+func TestCachesReturnWhileOtherMemoryStaysJustAboveTheMark(t *testing.T) {
+	h := &heap{cache: 1, other: 510}
+	h.run(t, true, func(w *world, readAll func(int)) {
+		for range 100 {
+			readAll(40)
+		}
+		before, _ := h.totals()
+		readAll(40)
+		if trims, _ := h.totals(); trims != before {
+			w.Errorf("%d more trims", trims-before)
+		}
+	})
+}
+
 func TestExplicitMaxOpenWins(t *testing.T) {
 	h := &heap{own: 3, cache: 1}
 	h.run(t, false, func(w *world, readAll func(int)) {

@@ -14,6 +14,7 @@ import (
 // These are shares of the tightest resource; see docs/design/on-demand.md.
 const (
 	trimAbove    = 0.50
+	cacheBelow   = 0.60 // up to here, the limit on caches recovers from a reduction
 	closeAbove   = 0.80
 	criticalUse  = 0.92
 	nextStep     = 0.02 // the growth that causes the next reduction
@@ -56,14 +57,15 @@ func BudgetOf[T any](ctx context.Context) *Budget[T] {
 // reuse freed memory but may never return it, so only further growth reduces the limits again.
 type governor[T any] struct {
 	*onDemand[T]
-	trigger float64 // the share above which the limits fall
-	warned  time.Time
+	trigger   float64 // the share above which the limits fall
+	maxCached int
+	warned    time.Time
 }
 
 // govern follows the budget until the replica closes.
 func (d *onDemand[T]) govern() {
 	s := d.s
-	g := &governor[T]{onDemand: d, trigger: trimAbove}
+	g := &governor[T]{onDemand: d, trigger: trimAbove, maxCached: allCached}
 	for pause := measureEvery; s.Work.Life.Err() == nil; task.Sleep(s.Work.Life, pause) {
 		began := time.Now()
 		usage := s.Budget.Measure()
@@ -85,16 +87,16 @@ func (d *onDemand[T]) govern() {
 // adjust reports whether it has reduced a limit.
 func (g *governor[T]) adjust(usage memory.Usage) (reduced bool) {
 	share, slots := usage.Share(), &g.slots
-	before := slots.maxCached + slots.limit
+	before := g.maxCached + slots.limit
 	if share > g.trigger {
 		g.trigger = min(share+nextStep, criticalUse)
-		slots.maxCached = max(min(slots.maxCached, slots.cached)/2, minCached)
+		g.maxCached = max(min(g.maxCached, slots.cached)/2, minCached)
 		closing := len(slots.taken) > slots.limit // the previous reduction has not had its effect
 		if share > closeAbove && g.s.Budget.Closes && !closing {
 			slots.limit = max(min(slots.limit, len(slots.taken))*4/5, minOpen)
 			g.warn(usage)
 		}
-		return slots.maxCached+slots.limit < before
+		return g.maxCached+slots.limit < before
 	}
 	if share < closeAbove-releaseBelow {
 		g.trigger = min(g.trigger, closeAbove)
@@ -103,7 +105,10 @@ func (g *governor[T]) adjust(usage memory.Usage) (reduced bool) {
 	}
 	if share < trimAbove-releaseBelow {
 		g.trigger = trimAbove
-		slots.maxCached = min(slots.maxCached+slots.maxCached/100+1, allCached)
+	}
+	if share < cacheBelow {
+		g.trigger = min(g.trigger, cacheBelow)
+		g.maxCached = min(g.maxCached+g.maxCached/100+1, allCached)
 	}
 	return false
 }
@@ -126,11 +131,10 @@ func (g *governor[T]) closeExcess() {
 	}
 }
 
-// takeExcessCaches returns the least recently used idle tenants that must free their caches. It
-// leaves some room below the limit, so that newly active tenants can replace them.
+// takeExcessCaches returns the least recently used idle tenants that must free their caches. If
+// no idle excess remains, it lets a few more tenants keep theirs until the next measurement.
 func (g *governor[T]) takeExcessCaches() (idle []T) {
-	keep := g.slots.maxCached - g.slots.maxCached/16 - 1
-	for e := g.slots.byUse.Front(); e != nil && g.slots.cached > keep && len(idle) < trimBatch; e = e.Next() {
+	for e := g.slots.byUse.Front(); e != nil && g.slots.cached > g.maxCached && len(idle) < trimBatch; e = e.Next() {
 		slot := e.Value.(*slot)
 		if !slot.cached {
 			continue
@@ -140,11 +144,15 @@ func (g *governor[T]) takeExcessCaches() (idle []T) {
 			idle = append(idle, r.tenancy.value)
 		}
 	}
+	g.slots.cacheRoom = g.maxCached
+	if len(idle) < trimBatch {
+		g.slots.cacheRoom = max(g.maxCached, g.slots.cached) + g.maxCached/16 + minCached
+	}
 	return idle
 }
 
 // trim frees the caches of tenants. Requests can fill caches much faster than the governor
-// measures, so one that finds no room below the limit calls this itself.
+// measures, so one that finds no room calls this itself.
 func (s *Tenants[T]) trim(tenants ...T) {
 	ctx, cancel := context.WithTimeout(s.Work.Life, trimTimeout)
 	defer cancel()

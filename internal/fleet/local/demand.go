@@ -52,7 +52,7 @@ func newOnDemand[T any](s *Tenants[T]) *onDemand[T] {
 		Demand: *s.Demand, s: s, filled: make(chan struct{}, 1),
 		checks: wakeQueue{limiter: limiter{mu: &s.mu, base: maxChecking, stall: s.limits.openStall}},
 		wakes:  wakeQueue{limiter: limiter{mu: &s.mu, base: s.MaxOpening, stall: s.limits.openStall}},
-		slots:  slots{limit: s.Demand.MaxOpen, maxCached: allCached, taken: make(map[string]*slot)},
+		slots:  slots{limit: s.Demand.MaxOpen, cacheRoom: allCached, taken: make(map[string]*slot)},
 	}
 }
 

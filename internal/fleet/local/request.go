@@ -89,6 +89,9 @@ func (c *Request[T]) Run(work func(ctx context.Context, t T) error) error {
 	err := p.lease.Do(c.ctx.Context, func(context.Context) error {
 		err := work(&c.ctx, p.value)
 		broken = errors.Is(err, tenanterr.ErrBroken)
+		if c.trims {
+			c.tenants.trim(p.value) // it can be slow, so it precedes the second check
+		}
 		return c.settle(err)
 	})
 	if errors.Is(err, tenure.ErrFenced) || errors.Is(err, tenure.ErrUnavailable) {
@@ -126,9 +129,6 @@ func (c *Request[T]) MarkSocket() { c.socket.Store(true) }
 
 // Leave ends the request. A caller that does not call Run must call it.
 func (c *Request[T]) Leave() {
-	if c.trims {
-		c.tenants.trim(c.tenancy.value)
-	}
 	c.Slot.Release()
 	c.ctx.end()
 	c.tenancy.requests.leave(&c.request)

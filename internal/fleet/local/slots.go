@@ -11,7 +11,7 @@ type slots struct {
 	taken      map[string]*slot
 	background int       // taken slots that only background work has used
 	cached     int       // taken slots whose tenants have been used since their caches were freed
-	maxCached  int       // of those
+	cacheRoom  int       // the number of those at which requests free their own tenants' caches
 	repaid     bool      // the latest freed slot went to no request, because too many were taken
 	byUse      list.List // of taken slots, least recently used first
 	queue      list.List // of requested slots, oldest first
@@ -106,7 +106,7 @@ func (r *slot) setCached(cached bool) {
 // claimCache reports whether the tenant may keep the caches that a request is about to fill.
 func (r *slot) claimCache() bool {
 	r.setCached(false)
-	r.setCached(r.of.cached < r.of.maxCached)
+	r.setCached(r.of.cached < r.of.cacheRoom)
 	return r.cached
 }
 
