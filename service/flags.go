@@ -63,7 +63,11 @@ func (o *Options) AddFlags(flags *flag.FlagSet) {
 	cluster := &list[string]{items: &o.Cluster, parse: func(addr string) (string, error) { return addr, nil }}
 	own.Var(cluster, "cluster", "standalone nodes as `HOST:PORT,...`, instead of --peers")
 	own.StringVar(&o.Bootstrap, "bootstrap", o.Bootstrap, "`auto|manual`: whether empty voters create a cluster or wait for 'tenure init'"+ifEmpty(o.Bootstrap, " (default manual beyond loopback)"))
-	own.Var((*input.Duration)(&o.TTL), "ttl", "`duration` of a lease; 0 keeps the program's, which is 10s by default")
+	ttlUsage := "`duration` of a lease"
+	if o.TTL == 0 {
+		ttlUsage += "; 0 keeps the program's, which is 10s by default"
+	}
+	own.Var((*input.Duration)(&o.TTL), "ttl", ttlUsage)
 	own.StringVar(&o.Data, "data", o.Data, "data `directory`; a voter's node uses DATA/node-ID"+ifEmpty(o.Data, " (default SERVICE-data)"))
 	own.StringVar(&o.Store, "store", o.Store, "`directory or URL` of the tenants' data, shared by all replicas"+ifEmpty(o.Store, " (default DATA/store)"))
 	own.StringVar(&o.HTTPSCert, "https-cert", o.HTTPSCert, "certificate `file` (PEM) for the service's clients, which then use HTTPS at --http; reloaded when it changes")

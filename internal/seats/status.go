@@ -170,7 +170,7 @@ func (k *Keeper) Seats() *httpapi.Seats {
 	case b.taken() < k.cfg.Count:
 		s.Problem = fmt.Sprintf("only %d of %d seats are held; if that lasts, run at least %[2]d replicas", b.taken(), k.cfg.Count)
 	case crowded >= 0:
-		s.Problem = fmt.Sprintf("the failure domain %q has a majority of the votes; run replicas in at least three domains", b[crowded].domain)
+		s.Problem = fmt.Sprintf("the failure domain %q has a majority of the votes; if that lasts, run replicas in at least three domains", b[crowded].domain)
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
