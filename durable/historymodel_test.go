@@ -21,10 +21,14 @@ import (
 
 var historySeeds = flag.Int("history-seeds", 20, "schedules of TestHistoryModel")
 
-// The model's clock ticks in nanoseconds.
-const retained = 400
+const (
+	// tickLength is the unit of the model's wall clock. That clock advances with each reading,
+	// and with each sleep, because a sweep measures its own duration with the monotonic clock.
+	tickLength = 250 * time.Millisecond
+	retained   = 400 // ticks
+)
 
-func tick(n int64) time.Time { return time.Unix(0, n) }
+func tick(n int64) time.Time { return time.Unix(0, n*int64(tickLength)) }
 
 // A moment is a state that the key had, according to the model.
 type moment struct {
@@ -55,6 +59,7 @@ type actor struct {
 	store         *durable.Store
 	epoch         uint64
 	skew, lastNow int64
+	frozen        bool // reading the clock does not advance it
 	log           *durable.Log
 	state         scenario.State
 	restoring     bool
@@ -237,6 +242,7 @@ func (p *past) note(what string) { p.mu.Lock(); p.count[what]++; p.mu.Unlock() }
 
 // check compares an undisturbed export with the model.
 func (a *actor) check(time int64) (scenario.State, bool) {
+	a.frozen = true // so that the export and the model have the same cutoff
 	var got scenario.State
 	_, err := a.store.ExportAt(a.t.Context(), "k", durable.Point{Time: tick(time)}, got.Options())
 	want, cutoff := a.at(time), a.lastNow-retained
@@ -265,7 +271,7 @@ func (a *actor) check(time int64) (scenario.State, bool) {
 // owner's checkpoint gives unchanged data a new bookmark, which the model does not follow.
 func (a *actor) renamedSince(time int64) bool {
 	earliest, err := a.store.Earliest(a.t.Context(), "k")
-	return err == nil && time < earliest.Time.UnixNano() && earliest.Time.UnixNano() <= a.lastNow-retained
+	return err == nil && earliest.Time.After(tick(time)) && !earliest.Time.After(tick(a.lastNow-retained))
 }
 
 // Owners, restores, erasures and sweeps act on one key, with pauses, failed calls and skewed
@@ -298,9 +304,11 @@ func runHistory(t *testing.T, seed uint64, count map[string]int) {
 		a.store.SetClock(func() time.Time {
 			p.mu.Lock()
 			defer p.mu.Unlock()
-			p.clock++
+			if !a.frozen {
+				p.clock++
+			}
 			a.lastNow = p.clock + a.skew
-			return time.Unix(0, a.lastNow)
+			return tick(a.lastNow)
 		})
 		return a
 	}
@@ -311,7 +319,10 @@ func runHistory(t *testing.T, seed uint64, count map[string]int) {
 	}
 	settle := func() {
 		for synctest.Wait(); slices.ContainsFunc(actors, running); synctest.Wait() {
-			time.Sleep(250 * time.Millisecond)
+			p.mu.Lock()
+			p.clock++
+			p.mu.Unlock()
+			time.Sleep(tickLength)
 		}
 	}
 	start := func(a *actor, calls int, op func()) {
@@ -346,7 +357,7 @@ func runHistory(t *testing.T, seed uint64, count map[string]int) {
 		return a
 	}
 	sweep := func(a *actor) error { return a.store.Sweep(ctx) }
-	must(t, spawn().store.SetRetention(ctx, nil, "", retained))
+	must(t, spawn().store.SetRetention(ctx, nil, "", retained*tickLength))
 	must(t, spawn().store.SetCompression(ctx, nil, "", seed%3 == 1))
 
 	for step := 0; step < 250 && !t.Failed(); step++ {
@@ -473,7 +484,7 @@ func runHistory(t *testing.T, seed uint64, count map[string]int) {
 		a.check(m.time - 1)
 	}
 	must(t, a.store.Verify(ctx, nil))
-	a.store.SetClock(func() time.Time { return tick(p.clock) }) // so that no listed state expires
+	a.frozen = true // so that no listed state expires
 	var oldest durable.Point
 	for point, err := range a.store.History(ctx, "k") {
 		must(t, err)
