@@ -95,7 +95,7 @@ func (k *Keeper) create(ctx context.Context, found survey) (result httpapi.InitR
 		return result, refuse("cannot check that the store is new: %v", err)
 	}
 	if epoch > 0 {
-		return result, refuse("the store has tenants, so a cluster has existed: check the seeds and the volumes, or run %s", k.recoverUnknownCommand())
+		return result, refuse("the store has tenants, so a cluster has existed: %s", k.unknownClusterAdvice())
 	}
 	correction, err := found.clocks.correction()
 	if err != nil {

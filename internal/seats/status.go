@@ -103,11 +103,13 @@ func (k *Keeper) recoverCommand(addr string) string {
 	return k.command("recover", addr, "--old-cluster-is-gone")
 }
 
-// recoverUnknownCommand assumes that the lost cluster had this replica's settings.
-func (k *Keeper) recoverUnknownCommand() string {
+// unknownClusterAdvice is for a cluster that no seed knows. It may be running at other addresses,
+// where a recovery cannot see it. The command assumes that it had this replica's settings.
+func (k *Keeper) unknownClusterAdvice() string {
 	largest := cmp.Or(k.cfg.Node.LargestTTL, DefaultLargestTTL)
-	return k.command("recover", k.cfg.Node.Advertise, "--old-cluster-is-gone", "--old-cluster", UnknownCluster, "--largest-ttl", largest.String()) +
-		" (with the old cluster's largest TTL, if that was higher)"
+	command := k.command("recover", k.cfg.Node.Advertise, "--old-cluster-is-gone", "--old-cluster", UnknownCluster, "--largest-ttl", largest.String())
+	return "check the volumes, and add any running replica to the seeds; only if none of its replicas runs at any address, run " +
+		command + " (with the old cluster's largest TTL, if that was higher)"
 }
 
 // advice says what an operator can do for a replica that reaches no leader.
@@ -147,7 +149,7 @@ func (k *Keeper) advice() string {
 	if cause != nil {
 		text += " (" + outcome.Reason(cause) + ")"
 	}
-	return fmt.Sprintf("%s: to create one, run %s; if one existed, check the seeds and the volumes, or run %s", text, k.command("init", addr), k.recoverUnknownCommand())
+	return fmt.Sprintf("%s: to create one, run %s; if one existed, %s", text, k.command("init", addr), k.unknownClusterAdvice())
 }
 
 func knowsCluster(s httpapi.Status) bool { return s.Seats.ClusterID != "" }
