@@ -300,16 +300,16 @@ func newHolder(t *testing.T, store tenure.Store) *holder.Holder {
 // A frozen service is not gone: it thaws inside its leases.
 func frozenService(t *testing.T) {
 	n := startNode(t)
-	s := startService(t, n.Addr())
+	s := startService(t, n.Addr(), "exits")
 	s.signal(s.child, unix.SIGSTOP)
-	time.Sleep(300 * time.Millisecond) // a will would be executed in less
+	time.Sleep(300 * time.Millisecond) // an idle host would execute a will in less
 	if left := held(t, n); left != keys {
 		t.Errorf("%d leases of a frozen service are held, want all %d", left, keys)
 	}
 	s.signal(s.child, unix.SIGCONT)
 	s.signal(s.parent.Process.Pid, unix.SIGTERM)
 	s.says("stopping")
-	s.ends(0)
+	s.ends(7) // the parent knows this code only if it has kept waiting
 }
 
 // What the service started may go on in its name.
