@@ -369,6 +369,9 @@ func TestEnvironmentOnADumpReplacesNoCluster(t *testing.T) {
 		staging := l.start(cfg)
 		staging.stopWork()
 		l.until(time.Minute, "its recovery", func() bool { return slices.Contains(staging.Lineage().Predecessors, cluster) })
+		if s := staging.Seats(); s.Recorded != s.ClusterID {
+			l.Errorf("the new cluster %s reports that its store records %s, so it looks like a rival", s.ClusterID, s.Recorded)
+		}
 		heal()
 		time.Sleep(30 * time.Second)
 
@@ -386,8 +389,10 @@ func TestEnvironmentOnADumpReplacesNoCluster(t *testing.T) {
 		fresh.Seeds = []string{restarted[0].cfg.Node.Advertise}
 		l.launch(fresh)
 		l.kept(cluster)
-		if problem := restarted[0].rival(); problem != "" {
-			l.Errorf("problem: %s", problem)
+		for _, r := range restarted {
+			if problem := r.rival(); problem != "" {
+				l.Errorf("problem: %s", problem)
+			}
 		}
 
 		// A seed that leads to the other environment misleads a new replica, but it serves nothing there.

@@ -21,7 +21,7 @@ type knowledge struct {
 	surveyed survey
 	ledAt    time.Time // when the cluster was created here, or a node last reported a leader
 
-	recorded string // the cluster in the store's record, at the last read
+	recorded string // the cluster in the store's record, at the last read or write
 	custody  string // what automatic recovery waits for, or ""
 
 	wrongAddr error // why the derived address is unusable

@@ -122,10 +122,16 @@ func (k *Keeper) swapRecord(ctx context.Context, old, next record) error {
 	if err == nil {
 		err = k.cfg.Record.Swap(ctx, old.stored, text)
 	}
-	if err != nil && !errors.Is(err, clusterrecord.ErrChanged) {
+	if errors.Is(err, clusterrecord.ErrChanged) {
+		return err
+	}
+	if err != nil {
 		return fmt.Errorf("%w: write: %w", errRecord, err)
 	}
-	return err
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.known.recorded = next.ClusterID
+	return nil
 }
 
 // claim makes the record name a new cluster, which must not start unless that succeeds. The record
