@@ -143,6 +143,7 @@ type earlyReleaser struct {
 	*platform
 	stopping string
 	memory   map[string][]uint64
+	rejected map[string]int
 	wasStale atomic.Bool
 }
 
@@ -150,6 +151,7 @@ func (e *earlyReleaser) Terminate(ctx context.Context, r jepsenlite.Replica) err
 	e.mu.Lock()
 	e.stopping = r.Name
 	e.memory = maps.Clone(e.values)
+	e.rejected = make(map[string]int)
 	e.mu.Unlock()
 	for !e.wasStale.Load() && nemesis.Sleep(ctx, time.Millisecond) {
 	}
@@ -160,9 +162,13 @@ func (e *earlyReleaser) Terminate(ctx context.Context, r jepsenlite.Replica) err
 }
 
 func (e *earlyReleaser) Write(ctx context.Context, r jepsenlite.Replica, key string, value uint64) (jepsenlite.Ack, error) {
+	const inFlight = 2 // these writes of a key were sent before the signal, and a busy host delivers them after it
 	e.mu.Lock()
 	rejected := r.Name == e.stopping
 	if rejected {
+		e.rejected[key]++
+	}
+	if e.rejected[key] > inFlight {
 		delete(e.memory, key)
 	}
 	e.mu.Unlock()
