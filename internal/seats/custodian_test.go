@@ -232,6 +232,7 @@ func TestOperatorsRecoveryClaimsTheRecord(t *testing.T) {
 		fresh := l.launchMany(3)[0]
 		_, err := fresh.Init(l.Context())
 		l.refused(err, "the store records cluster")
+		time.Sleep(roundTime + urgentReads) // the recorded cluster could still be starting
 		l.store.set(func() { l.store.readOnly = true })
 		_, err = l.recover(fresh, httpapi.RecoverRequest{})
 		l.refused(err, "read-only")
@@ -239,6 +240,31 @@ func TestOperatorsRecoveryClaimsTheRecord(t *testing.T) {
 		_, err = l.recover(fresh, httpapi.RecoverRequest{})
 		l.must(err)
 		l.recovered(old, 40*time.Second)
+	})
+}
+
+// The survivor has claimed the record, but its node is still closed.
+func TestOperatorDoesNotReplaceAClusterThatIsStarting(t *testing.T) {
+	simulateWithStore(t, func(l storeLab) {
+		old := l.deploy(4)
+		spare := l.spares()[0]
+		l.lose(l.voters()[:2]...)
+		replacement := l.launch(l.config())
+		l.awaitRound(challengeRounds)
+		l.store.set(func() { l.store.swapDelay = recordSwapTimeout / 2 })
+		l.until(time.Minute, "a successor", func() bool { return l.store.record().ClusterID != old })
+		l.store.set(func() { l.store.swapDelay = 0 })
+		successor := l.store.record().ClusterID
+		latecomer := l.launch(l.config())
+		for range 2 { // the second command finds a replica that has already read the claim
+			for _, r := range []*replica{spare, replacement, latecomer} {
+				_, err := l.recover(r, httpapi.RecoverRequest{})
+				l.refused(err, "may still be starting")
+			}
+			time.Sleep(urgentReads)
+		}
+		l.granting(serveAgain)
+		l.kept(successor)
 	})
 }
 

@@ -21,8 +21,9 @@ type knowledge struct {
 	surveyed survey
 	ledAt    time.Time // when the cluster was created here, or a node last reported a leader
 
-	recorded string // the cluster in the store's record, at the last read or write
-	custody  string // what automatic recovery waits for, or ""
+	recorded      string    // the cluster in the store's record, at the last read or write
+	recordedSince time.Time // when the replica first saw that cluster in the record
+	custody       string    // what automatic recovery waits for, or ""
 
 	wrongAddr error // why the derived address is unusable
 	lastErr   error // of an attempt to reach a voter, or to be reached by one

@@ -59,14 +59,32 @@ func (k *Keeper) readRecord(ctx context.Context) (r record, err error) {
 	if err != nil {
 		return record{}, fmt.Errorf("%w: read: %w", errRecord, err)
 	}
-	k.mu.Lock()
-	k.known.recorded = r.ClusterID
-	own := k.known.ClusterID
-	k.mu.Unlock()
+	k.noteRecorded(r.ClusterID)
+	own := k.Lineage().ClusterID
 	if r.Fleet == k.cfg.Name && r.ClusterID != k.cfg.Node.AbandonedRestore && slices.Contains(r.Predecessors, own) {
 		k.switchTo(r.Lineage, own)
 	}
 	return r, nil
+}
+
+func (k *Keeper) noteRecorded(cluster string) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.known.recorded != cluster {
+		k.known.recorded = cluster
+		k.known.recordedSince = time.Now()
+	}
+}
+
+// checkStarted fails if a survey may have missed the recorded cluster. The replica that recovers
+// a cluster opens its node only after its claim.
+func (k *Keeper) checkStarted(surveyBegan time.Time) error {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.known.recorded == "" || surveyBegan.Sub(k.known.recordedSince) >= roundTime {
+		return nil
+	}
+	return refuse("the store records cluster %s, which may still be starting, so nothing was changed: wait, because automatic recovery replaces it if it does not respond", k.known.recorded)
 }
 
 // glanceAtRecord keeps a superseded node from starting, but a slow store does not keep the others waiting.
@@ -128,9 +146,7 @@ func (k *Keeper) swapRecord(ctx context.Context, old, next record) error {
 	if err != nil {
 		return fmt.Errorf("%w: write: %w", errRecord, err)
 	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.known.recorded = next.ClusterID
+	k.noteRecorded(next.ClusterID)
 	return nil
 }
 

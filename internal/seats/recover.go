@@ -91,6 +91,7 @@ func (k *Keeper) startRecovery(req httpapi.RecoverRequest) (*recovery, error) {
 func (k *Keeper) recover(ctx context.Context, req httpapi.RecoverRequest, challenged record) (result httpapi.RecoverResponse, err error) {
 	var plan recoveryPlan
 	var leader string // the address of the replica that must do the rest
+	began := time.Now()
 	err = k.operate(ctx, k.rivalsRecovery, func(found survey) (err error) {
 		basis, err := k.readRecord(ctx)
 		if err != nil {
@@ -100,6 +101,9 @@ func (k *Keeper) recover(ctx context.Context, req httpapi.RecoverRequest, challe
 		found.replicas = append(slices.Clip(found.replicas), own, basis.asReplica())
 		plan, err = planRecovery(req, found)
 		if err != nil {
+			return err
+		}
+		if err := k.checkStarted(began); err != nil {
 			return err
 		}
 		newest, survived := plan.survivor()

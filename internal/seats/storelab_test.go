@@ -22,6 +22,8 @@ type memoryStore struct {
 	down     bool
 	readOnly bool
 	cut      []string // the hosts that cannot reach it
+	// swapDelay passes between a swap and its response.
+	swapDelay time.Duration
 	// onSwap, if set, can fail a swap before it is applied, or afterwards.
 	onSwap func(host string, next record, applied bool) error
 }
@@ -73,6 +75,7 @@ func (v storeView) Swap(ctx context.Context, old, next []byte) error {
 		return err
 	}
 	v.mu.Lock()
+	defer sleep(ctx, v.swapDelay)
 	defer v.mu.Unlock()
 	switch {
 	case v.readOnly:
