@@ -2,6 +2,7 @@ package storage
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -283,6 +284,10 @@ func (s *memorySink) Close() error {
 		s.done = true
 		s.meta.Size = int64(s.data.Len())
 		m.snapshots = slices.Insert(m.snapshots, 0, &memorySnapshot{meta: s.meta, data: s.data.Bytes()})
+		// The node's own snapshot can finish after a newer one from the leader.
+		slices.SortStableFunc(m.snapshots, func(a, b *memorySnapshot) int {
+			return cmp.Or(cmp.Compare(b.meta.Term, a.meta.Term), cmp.Compare(b.meta.Index, a.meta.Index))
+		})
 		m.snapshots = m.snapshots[:min(len(m.snapshots), retainSnapshots)]
 		return nil
 	})

@@ -93,3 +93,35 @@ func expectFill(t *testing.T, s Stores, last uint64) {
 		t.Error(err)
 	}
 }
+
+// A node's own snapshot can finish after a newer one that the leader has sent.
+func TestReopenAfterALateSnapshot(t *testing.T) {
+	for name, storage := range bothStorages(t) {
+		t.Run(name, func(t *testing.T) {
+			write := func(err error) {
+				t.Helper()
+				if err != nil {
+					t.Fatal(err)
+				}
+			}
+			g := newGuarded(t, storage)
+			s := g.ForNode()
+			fill(t, s, 30)
+			own, err := s.Snapshots.Create(1, 30, 3, testConfiguration, 1, nopTransport)
+			write(err)
+			installed, err := s.Snapshots.Create(1, 100, 3, testConfiguration, 1, nopTransport)
+			write(err)
+			write(installed.Close())
+			write(own.Close())
+			write(s.Log.DeleteRange(10, 30))
+			write(s.Log.StoreLog(command(101, 3)))
+			write(g.Close())
+
+			g = newGuarded(t, storage)
+			if err := g.Check(); err != nil {
+				t.Error(err)
+			}
+			write(g.Close())
+		})
+	}
+}
