@@ -50,6 +50,9 @@ func newSearch(steps []*step) *search {
 		}
 	}
 	slices.SortStableFunc(s.must, func(a, b *step) int { return cmp.Compare(a.ret, b.ret) })
+	// The search tries steps in the order of their numbers. Most steps of unknown outcome never
+	// took effect, and a recent one is the likeliest to explain a response.
+	slices.SortStableFunc(s.maybe, func(a, b *step) int { return cmp.Compare(b.call, a.call) })
 	s.findOpen()
 	return s
 }
@@ -77,7 +80,7 @@ func (s *search) findOpen() {
 			open, calls = append(open, calls[0]), calls[1:]
 		}
 		open = slices.DeleteFunc(open, func(i int) bool { return i < due || s.step(i).ret < latest })
-		s.open = append(s.open, slices.Clone(open))
+		s.open = append(s.open, slices.Sorted(slices.Values(open)))
 		latest = max(latest, next.call)
 	}
 }

@@ -39,6 +39,39 @@ func TestSearchAgreesWithPorcupine(t *testing.T) {
 	}
 }
 
+// An outage leaves requests without a response, which can take effect at any later time. Of these,
+// only a later release is needed to explain the responses.
+func TestSearchIsNotMisledByOldUnknownOutcomes(t *testing.T) {
+	var steps []*step
+	var now time.Duration
+	add := func(ask history.Event, answer *history.Event) {
+		now += time.Millisecond
+		s := &step{ask: &ask, answer: answer, ok: answer != nil, call: now, ret: history.Never, rate: 1}
+		if s.ok {
+			s.ret = now
+		}
+		steps = append(steps, s)
+	}
+	for i := range 12 {
+		add(history.Event{F: history.Acquire, Owner: "r1", Req: fmt.Sprint(i), TTL: time.Second}, nil)
+		add(history.Event{F: history.Release, Owner: "r1", Req: fmt.Sprint(i)}, nil)
+	}
+	for epoch := uint64(1); epoch <= 100; epoch++ {
+		grant := &history.Event{Epoch: epoch, Forgotten: epoch - 1, TTL: time.Second}
+		add(history.Event{F: history.Acquire, Owner: "r2", Req: fmt.Sprint(epoch), TTL: time.Second}, grant)
+		released := &history.Event{Epoch: epoch, Forgotten: epoch}
+		if epoch == 50 {
+			released = nil
+		}
+		add(history.Event{F: history.Release, Owner: "r2", Epoch: epoch, Forget: true}, released)
+	}
+	s := newSearch(steps)
+	s.run()
+	if !s.found || len(s.seen) > 2*len(steps) {
+		t.Errorf("found %v after %d states, for %d steps", s.found, len(s.seen), len(steps))
+	}
+}
+
 func porcupineModel() porcupine.Model {
 	seed := maphash.MakeSeed()
 	m := porcupine.NondeterministicModel{
