@@ -3,6 +3,7 @@ package node_test
 import (
 	"context"
 	"fmt"
+	"regexp"
 	"strings"
 	"sync"
 	"testing"
@@ -186,6 +187,22 @@ func TestSlowSurvivorPreventsSecondBootstrap(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		if id := s.nodes["n1"].Status().ClusterID; id != "" && id != s.nodes["n3"].Status().ClusterID {
 			s.Error("the empty nodes bootstrapped a second cluster")
+		}
+	})
+}
+
+// The delay lets an operator tell a lost peer from a starved process.
+func TestLogOfAnUnreachablePeerHasTheSchedulerDelay(t *testing.T) {
+	onSite(t, "three nodes", func(s *site) {
+		var logged lockedBuffer
+		s.change = func(_ string, cfg *node.Config) {
+			cfg.Logger = hclog.New(&hclog.LoggerOptions{Output: &logged})
+		}
+		s.bootstrap("n1", "n2", "n3")
+		s.kill("n3")
+		time.Sleep(10 * time.Second)
+		if want := regexp.MustCompile(`n3 has been unreachable for \S+ scheduler_delay=`); !want.MatchString(logged.String()) {
+			s.Errorf("the log lacks %q:\n%s", want, logged.String())
 		}
 	})
 }

@@ -217,7 +217,7 @@ func TestStarvedHolderWithoutLifelineLosesItsLockAndSaysWhy(t *testing.T) {
 	if strings.Contains(metrics, "\ntenure_holder_fenced_total 0\n") || strings.Contains(metrics, "\ntenure_holder_scheduler_delay_seconds 0") {
 		t.Errorf("the metrics show no closed gate or no delay:\n%s", metrics)
 	}
-	for _, want := range []string{"]  goroutines wait too long for a CPU", "n0: goroutines wait too long for a CPU", "gates closed", "unreachable for .*scheduler_delay=[1-9]"} {
+	for _, want := range []string{"]  goroutines wait too long for a CPU", "n0: goroutines wait too long for a CPU.*scheduler_delay=[1-9]", "gates closed"} {
 		if !regexp.MustCompile(want).Match(tr.log.Bytes()) {
 			t.Errorf("the log lacks %q:\n%s", want, &tr.log)
 		}
