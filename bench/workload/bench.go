@@ -84,6 +84,7 @@ var All = []Workload{
 	{"demand", false, (*Bench).demand},
 	{"service", false, (*Bench).service},
 	{"app", false, (*Bench).app},
+	{"events", false, (*Bench).events},
 	{"stores", false, (*Bench).stores},
 	{"overload", false, (*Bench).overload},
 	{"alarms", false, (*Bench).alarms},

@@ -74,6 +74,13 @@ func (s *service) options() *tenureservice.Options {
 	if s.Latency > 0 {
 		options.Network = slowNetwork{node.TCP(), s.Latency}
 	}
+	if s.Node != "" {
+		options.Seeds = s.Servers
+		options.NodeListen = s.Node
+		options.Admin = s.Admin
+		options.AutoRecover = true
+		return options
+	}
 	for i, addr := range s.Servers {
 		options.Peers = append(options.Peers, node.Peer{ID: fmt.Sprint("r", i), Addr: addr})
 	}
@@ -113,7 +120,7 @@ func (s *service) notes() error {
 	s.mux.Handle("GET /notes/{tenant}", f.Handle(fleet.PathValue("tenant"), listNotes))
 	s.mux.Handle(debitPattern, f.Handle(fleet.PathValue("tenant"), debitAtOwner))
 	s.mux.HandleFunc("GET /metrics", func(w http.ResponseWriter, _ *http.Request) { _, _ = r.Store().WriteMetrics(w), f.WriteMetrics(w) })
-	go r.Serve(context.Background(), &s.mux) // the load generator reports a failure
+	go func() { exit(r.Serve(tenureservice.SignalContext(), &s.mux)) }()
 	return nil
 }
 

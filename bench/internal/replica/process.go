@@ -12,6 +12,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"syscall"
 	"time"
 )
 
@@ -58,6 +59,8 @@ type Spec struct {
 	Affinity   bool
 	Driver     string        // of SQLite, for App
 	Latency    time.Duration // of a round trip to PostgreSQL or another replica
+	Node       string        // this replica's node, if Servers are the seeds of a fleet with voter seats
+	Admin      string        // the address of /readyz, with Node
 }
 
 // TenantName returns the name of a listed tenant.
@@ -157,6 +160,14 @@ func (p *Process) Resident() (int, error) {
 
 // Signal sends a signal to the replica.
 func (p *Process) Signal(s os.Signal) error { return p.cmd.Process.Signal(s) }
+
+// Stop sends SIGTERM to a replica of Notes or Stateless, and waits for its exit.
+func (p *Process) Stop() error {
+	if err := p.Signal(syscall.SIGTERM); err != nil {
+		return err
+	}
+	return p.cmd.Wait()
+}
 
 // Kill ends the replica as a crash does. It can be called more than once.
 func (p *Process) Kill() {

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"log"
 	"net"
 	"net/http"
 	"os"
@@ -66,6 +67,14 @@ func Serve(argument string) (err error) {
 	}
 }
 
+// exit ends the process after its server has shut down.
+func exit(err error) {
+	if err != nil {
+		log.Fatalf("shut down a replica: %v", err)
+	}
+	os.Exit(0)
+}
+
 // allocations returns the number of this process's heap allocations so far.
 func allocations() uint64 {
 	samples := []metrics.Sample{{Name: "/gc/heap/allocs:objects"}, {Name: "/gc/heap/tiny/allocs:objects"}}
@@ -83,10 +92,11 @@ func (s *service) start() (err error) {
 	if s.listener, err = net.Listen("tcp", s.Addr); err != nil {
 		return err
 	}
-	var handler http.Handler
 	if s.System == Stateless {
-		err = s.stateless()
-	} else if s.System == Empty {
+		return s.stateless()
+	}
+	var handler http.Handler
+	if s.System == Empty {
 		s.mux.HandleFunc("/notes/", func(http.ResponseWriter, *http.Request) {})
 	} else if handler, err = s.handler(); err == nil {
 		s.mux.Handle("POST /t/{tenant}", handler)

@@ -8,6 +8,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
+
+	tenureservice "example.com/tenure/service"
 )
 
 // StatelessTables creates the tables of the stateless service.
@@ -63,5 +65,10 @@ func (s *service) stateless() error {
 		}
 		_ = json.NewEncoder(w).Encode(notes)
 	})
+	// Like Tenure's probe, this one ignores the database, whose outage would fail it on all replicas.
+	s.mux.HandleFunc("GET /readyz", func(http.ResponseWriter, *http.Request) {})
+	server := &http.Server{Handler: &s.mux}
+	context.AfterFunc(tenureservice.SignalContext(), func() { exit(server.Shutdown(context.Background())) })
+	go server.Serve(s.listener) // the load generator reports a failure
 	return nil
 }
