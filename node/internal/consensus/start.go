@@ -98,11 +98,25 @@ const cachedEntries = 32
 // newRaft starts Raft with a log cache. Without it, Raft would read each new entry from the
 // disk once per follower, and again to apply it.
 func (rf *Raft) newRaft(config *raft.Config, stores storage.Stores) (*raft.Raft, error) {
-	log, err := raft.NewLogCache(cachedEntries, stores.Log)
+	cache, err := raft.NewLogCache(cachedEntries, stores.Log)
 	if err != nil {
 		return nil, err
 	}
+	log := reportingLog{cache, rf.transport}
 	return raft.NewRaft(config, replica{machine: rf.machine, log: rf.log}, log, stores.Stable, stores.Snapshots, rf.transport)
+}
+
+// A reportingLog reports new entries to the transport.
+type reportingLog struct {
+	*raft.LogCache
+	transport *port.Transport
+}
+
+func (l reportingLog) StoreLogs(entries []*raft.Log) error {
+	if len(entries) > 0 {
+		l.transport.Appended(entries[len(entries)-1].Index)
+	}
+	return l.LogCache.StoreLogs(entries)
 }
 
 // shutLate cleans up after a failed or abandoned start of Raft. Closing the storage ends a
@@ -161,6 +175,7 @@ func (rf *Raft) openTransport(p *port.Port, directory Directory) *port.Transport
 		Excuses:        rf.pacer.excuses,
 		ExcuseInterval: rf.cfg.ElectionTimeout / 4,
 		QuietFor:       rf.cfg.ElectionTimeout / 4,
+		RepeatEvery:    min(rf.cfg.ElectionTimeout/4, lifetime.Grid/2),
 		Terms:          rf.guard,
 		Find:           directory.Find,
 		Cleared:        directory.Cleared(),

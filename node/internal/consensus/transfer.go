@@ -128,6 +128,10 @@ func (rf *Raft) HandOver() {
 	// Not by the transfer's future: Raft never answers it if its main loop
 	// stands in a broken disk, and whoever waits for it is left behind. And not to whom
 	// Raft would choose: that may be one that has died since the last entry.
+	// The node keeps leading while it waits for the next response.
+	ctx, cancel := context.WithTimeout(rf.life.Context(), lifetime.Grid)
+	defer cancel()
+	_, _ = rf.awaitHeir(ctx, rf.Latest(), "", time.Now()) // without a response, the last one decides
 	heir, _ := rf.heir(rf.Latest(), "")
 	r.LeadershipTransferToServer(heir.ID, heir.Address)
 	deadline := time.Now().Add(handOverTime)

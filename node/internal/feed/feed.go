@@ -284,7 +284,8 @@ func (f *feed) after(ctx context.Context, from uint64) (answer wire.Followed, bl
 // await waits for a new event, and then briefly for more.
 func (f *feed) await(ctx context.Context, news <-chan struct{}, more time.Duration) {
 	late := make(chan struct{})
-	timer := f.server.clock.AfterFunc(followTime, func() { close(late) })
+	// All idle watches respond at the same instant, so that each client and this node wake once.
+	timer := f.server.clock.AfterFunc(time.Until(time.Now().Truncate(followTime).Add(followTime)), func() { close(late) })
 	defer timer.Stop()
 	select {
 	case <-news:

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"example.com/tenure"
@@ -282,4 +283,18 @@ func TestFeedOfFewHasRoom(t *testing.T) {
 	if _, err := s.join(tenure.WatchOptions{Prefix: "fleet/", Expiry: "fleet/m/"}); err != nil {
 		t.Errorf("a fleet's watch: %v", err)
 	}
+}
+
+func TestIdleWatchesRespondTogether(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &feed{server: newServer(t)}
+		for _, pause := range []time.Duration{0, followTime / 3, followTime - time.Millisecond} {
+			time.Sleep(pause)
+			began := time.Now()
+			f.await(t.Context(), nil, 0)
+			if waited := time.Since(began); waited != followTime-pause {
+				t.Errorf("%v after the last response, a watch waited for %v", pause, waited)
+			}
+		}
+	})
 }

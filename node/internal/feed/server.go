@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	// followTime is how long a client's watch waits for an event. The empty response then shows
+	// followTime limits a client's wait for an event. The empty response then shows
 	// the client how recent its view is. followIdle is how long an unused feed is kept.
 	followTime = time.Second
 	followIdle = 30 * time.Second

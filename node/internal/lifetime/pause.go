@@ -6,8 +6,9 @@ import (
 )
 
 // Grid is the spacing of the instants at which a node's periodic checks run. Waking an
-// idle process costs more than the checks, so they share their wakeups.
-const Grid = 250 * time.Millisecond
+// idle process costs more than the checks, so they share their wakeups, also with the
+// steps of package seats and with an idle leader's requests.
+const Grid = 200 * time.Millisecond
 
 // OnGrid returns the time until the instant of the grid that is nearest to d from now.
 // d must be at least Grid.

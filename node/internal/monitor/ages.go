@@ -12,7 +12,7 @@ import (
 )
 
 // learnInterval is how often a node checks which peers it still has to ask for ages.
-const learnInterval = 250 * time.Millisecond
+const learnInterval = lifetime.Grid
 
 var errNotCaughtUp = errors.New("it has not applied the cluster's log yet")
 

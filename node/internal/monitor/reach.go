@@ -15,7 +15,7 @@ import (
 )
 
 // reachCheck is how often a node evaluates its peers.
-const reachCheck = 250 * time.Millisecond
+const reachCheck = lifetime.Grid
 
 // watchReach gives up the leadership while this node is unreachable. It runs until the
 // node stops.

@@ -38,6 +38,9 @@ type TransportConfig struct {
 	ExcuseInterval time.Duration
 	// QuietFor is how long after it was sent an accepted request replaces heartbeats.
 	QuietFor time.Duration
+	// RepeatEvery is how often an idle leader repeats its commit index. It is at most QuietFor,
+	// and requires calls of [Transport.Appended].
+	RepeatEvery time.Duration
 	// Terms, if not nil, is a stable store that delays the write of a new term.
 	Terms TermStore
 	// Find says which node and incarnation a server of Raft's configuration is,
@@ -167,6 +170,8 @@ type Transport struct {
 	current sync.Map // see Current: a time.Time by raft.ServerID
 	yields  yielding
 	quiet   quietPeers
+	notices sync.Map // an acceptedNotice for each raft.ServerID
+	logEnd  logEnd
 
 	unanswered sync.Map // the latest *beat by raft.ServerID, unless the server has responded to it
 }
@@ -255,6 +260,10 @@ func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, r
 	if isHeartbeat(req) {
 		return t.heartbeat(id, target, req, resp)
 	}
+	if t.holdRepetition(id, req) {
+		*resp = raft.AppendEntriesResponse{Term: req.Term, Success: true} // without entries, it commits nothing
+		return nil
+	}
 	if hasUncommittedRemoval(req, id) || t.config.Withhold != nil && t.config.Withhold(id) {
 		return errWithheld
 	}
@@ -289,6 +298,9 @@ func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, r
 	defer func() { t.quiet.extend(id, t.config.QuietFor-time.Since(began)) }()
 	if tries == 1 && req.PrevLogEntry+uint64(len(req.Entries)) >= req.LeaderCommitIndex {
 		t.current.Store(id, time.Now())
+	}
+	if n, ok := noticeOf(&sent); ok {
+		t.notices.Store(id, acceptedNotice{n, began})
 	}
 	if len(req.Entries) == 0 || t.config.Stored == nil {
 		return nil
