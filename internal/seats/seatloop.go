@@ -96,7 +96,9 @@ func (l *seatLoop) lapse() {
 }
 
 func (l *seatLoop) renew(ctx context.Context, number int, ttl time.Duration) {
-	if time.Since(l.renewed) < ttl/renewalsPerTTL {
+	// All voters renew at the multiples of one period, so that they share their wakeups.
+	period := (ttl / renewalsPerTTL).Truncate(tick) + tick
+	if now := time.Now(); now.Sub(l.renewed) <= now.Sub(now.Truncate(period)) {
 		return
 	}
 	renewal := tenure.Renewal{Key: l.conn.keys[number], Epoch: l.last[number].epoch, TTL: ttl}
