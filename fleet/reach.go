@@ -48,7 +48,7 @@ func (f *Fleet[T]) watchReach() {
 	task.Sleep(f.leaving, probeAgain)
 	probed, _, wasThorough := f.probeTargets() // a later change starts a round immediately
 	var alone isolation
-	for task.Sleep(f.leaving, probeAgain); !f.leaves(); task.Sleep(f.leaving, probeAgain) {
+	for task.Sleep(f.leaving, probeAgain); !f.leaves(); task.Tick(f.leaving, probeAgain) {
 		owners, targets, thorough := f.probeTargets()
 		if len(failures) == 0 && time.Now().Before(due) && slices.Equal(owners, probed) && thorough == wasThorough {
 			continue

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"example.com/tenure/internal/fleet/task"
 	"example.com/tenure/internal/memory"
 )
 
@@ -107,7 +108,7 @@ func (c *idleConns) makeRoom() (scarce bool) {
 
 // watch makes room for descriptors other than connections, until ctx is cancelled.
 func (c *idleConns) watch(ctx context.Context) {
-	for sleep(ctx, countEvery) {
+	for ; ctx.Err() == nil; task.Tick(ctx, countEvery) {
 		c.mu.Lock()
 		idle := c.order.Len()
 		c.mu.Unlock()

@@ -200,7 +200,7 @@ func (w *Watch) keepOpening(n int, written chan<- struct{}) {
 		_ = note.Write(ctx) // retried in the next round
 		cancel()
 		proceed()
-		task.Sleep(w.Work.Life, time.Second)
+		task.Tick(w.Work.Life, time.Second)
 		w.mu.Lock()
 		if needed = w.calls > 0 && w.Work.Life.Err() == nil; !needed {
 			w.written = nil

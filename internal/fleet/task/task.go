@@ -65,6 +65,12 @@ func Sleep(ctx context.Context, d time.Duration) {
 	}
 }
 
+// Tick waits for the next multiple of period, or until ctx is cancelled. Waking an idle process
+// costs more than a periodic check, so the checks that use Tick share their wakeups.
+func Tick(ctx context.Context, period time.Duration) {
+	Sleep(ctx, time.Until(time.Now().Truncate(period).Add(period)))
+}
+
 // Insist repeats a call while the cluster is unavailable, until the replica closes.
 func (g *Group) Insist(call func(context.Context) error) {
 	for {
