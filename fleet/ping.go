@@ -112,7 +112,7 @@ func (f *Fleet[T]) watchStore() {
 		case verdict == state.StoreLost:
 			f.cfg.Logger.Warn("this replica cannot reach the store; its tenants move if another replica can", "error", cause)
 		case announced == state.StoreLost:
-			f.cfg.Logger.Info("this replica reaches the store again")
+			f.cfg.Logger.Info("this replica can use the store and its disk again")
 		}
 		announced = verdict
 		f.setAttr(state.AttrStore, verdict)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -149,12 +150,16 @@ func TestNoRebalancingOntoAReplicaWithoutTheStore(t *testing.T) {
 // diskVerdicts returns a world whose replicas' Ping reports what the map has for them.
 func diskVerdicts(verdicts *sync.Map) func(*world) {
 	return onDemand(fleet.Demand{Idle: time.Hour}, func(c *fleet.Config[*book]) {
-		c.Ping = func(context.Context) error {
-			verdict, _ := verdicts.Load(c.Replica)
-			err, _ := verdict.(error)
-			return err
-		}
+		c.Ping = pingFrom(verdicts, c.Replica)
 	})
+}
+
+func pingFrom(verdicts *sync.Map, replica string) func(context.Context) error {
+	return func(context.Context) error {
+		verdict, _ := verdicts.Load(replica)
+		err, _ := verdict.(error)
+		return err
+	}
 }
 
 func TestReplicaWithAFailedDiskHandsItsTenantsOn(t *testing.T) {
@@ -180,6 +185,31 @@ func TestReplicaWithAFailedDiskHandsItsTenantsOn(t *testing.T) {
 		time.Sleep(20 * time.Second)
 		if p := problems(); len(p) > 0 {
 			t.Errorf("after the repair, the problems are %+v", p)
+		}
+	})
+}
+
+func TestFailedDiskIsNotListedAsTheStore(t *testing.T) {
+	var verdicts sync.Map
+	verdicts.Store("r1", fmt.Errorf("%w: cannot write to /data", disk.ErrFailed))
+	configure := onDemand(fleet.Demand{Idle: time.Hour}, func(c *fleet.Config[*book]) {
+		c.Ping = pingFrom(&verdicts, c.Replica)
+		if c.Replica == "r2" {
+			c.Check = func(context.Context) error { return errors.New("the database is down") }
+		}
+	})
+	inWorld(t, 3, 0, configure, func(w *world, _ []*replica) {
+		time.Sleep(30 * time.Second)
+		status, err := fleet.ReadStatus(w.Context(), w.store, "books")
+		w.must(err)
+		var got []string
+		for _, p := range status.Problems {
+			got = append(got, fmt.Sprint(p.Replicas, " ", p.Cause))
+		}
+		slices.Sort(got)
+		want := []string{"[r1] this replica's disk has failed: cannot write to /data", "[r2] the database is down"}
+		if !slices.Equal(got, want) {
+			t.Errorf("the problems are %q, want %q", got, want)
 		}
 	})
 }

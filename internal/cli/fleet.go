@@ -262,7 +262,7 @@ func (c *call) fleet(s fleetstate.Status) error {
 		if !p.Since.IsZero() {
 			since = p.Since.Format(time.DateTime)
 		}
-		problems.rows = append(problems.rows, []string{p.Kind.Describe(), nameCell(p.Tenant), strings.Join(p.Replicas, ","), since, p.Cause})
+		problems.rows = append(problems.rows, []string{p.Describe(), nameCell(p.Tenant), strings.Join(p.Replicas, ","), since, p.Cause})
 	}
 	loads := table{heading: []string{"LAST MINUTE", "REQUESTS/S", "ERRORS/S", "MEDIAN", "P99"}}
 	for _, r := range s.Replicas {

@@ -40,8 +40,8 @@ type Probe struct {
 	failure error     // of the last write
 }
 
-// NewProbe returns a Probe that has written nothing yet. A directory that has never taken a write
-// does not fail, because a replica without a node may need none.
+// NewProbe returns a Probe that has written nothing yet. A directory that has been read-only from
+// the start does not fail, because a replica without a node may need none.
 func NewProbe(dir string) *Probe { return &Probe{dir: dir, write: writeFile} }
 
 // With returns a fleet's Ping, which checks the disk and then calls next unless that is nil.
@@ -69,7 +69,7 @@ func (p *Probe) check() error {
 	switch waited := time.Since(p.began); {
 	case waited >= hungAfter:
 		return fmt.Errorf("%w: a write to %s has not returned within %v", ErrFailed, p.dir, hungAfter)
-	case p.failure != nil && p.used:
+	case p.failure != nil:
 		return fmt.Errorf("%w: cannot write to %s: %w", ErrFailed, p.dir, p.failure)
 	case waited >= slowAfter:
 		return ErrSlow
@@ -84,7 +84,8 @@ func (p *Probe) run() {
 	p.began = time.Time{}
 	p.used = p.used || err == nil
 	p.failure = err
-	if errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE) || errors.Is(err, fs.ErrNotExist) {
+	readOnly := errors.Is(err, syscall.EROFS) || errors.Is(err, fs.ErrPermission)
+	if readOnly && !p.used || errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE) || errors.Is(err, fs.ErrNotExist) {
 		p.failure = nil // the disk is not the cause
 	}
 }

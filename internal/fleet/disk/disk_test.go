@@ -28,6 +28,9 @@ func TestVerdicts(t *testing.T) {
 		"slow errors":           {takes: 15 * time.Second, err: syscall.EIO, worst: ErrFailed},
 		"no descriptor":         {err: syscall.EMFILE},
 		"read-only, but unused": {unused: true, err: syscall.EROFS},
+		"forbidden, but unused": {unused: true, err: syscall.EACCES},
+		"full at the start":     {unused: true, err: syscall.ENOSPC, worst: ErrFailed},
+		"broken at the start":   {unused: true, err: syscall.EIO, worst: ErrFailed},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"example.com/tenure"
+	"example.com/tenure/internal/fleet/disk"
 	"example.com/tenure/internal/fleet/keys"
 	"example.com/tenure/internal/fleet/load"
 )
@@ -62,6 +63,19 @@ type Problem struct {
 	Cause    string // at the replica that has had the problem longest
 }
 
+// Describe returns the problem as a phrase.
+func (p Problem) Describe() string {
+	if isDiskFailure(p.Kind, p.Cause) {
+		return "a replica's disk has failed"
+	}
+	return p.Kind.Describe()
+}
+
+// isDiskFailure separates a replica's own disk from the shared store. Both raise the same alert.
+func isDiskFailure(kind load.Kind, cause string) bool {
+	return kind == load.Store && strings.HasPrefix(cause, disk.ErrFailed.Error())
+}
+
 // addReports adds what the running replicas have published, and what no single replica sees.
 func (t *Table) addReports(s *Status) {
 	reports := make(map[string][]load.Report)
@@ -100,6 +114,9 @@ func (t *Table) addReports(s *Status) {
 		about := load.Problem{Kind: one.Kind, Tenant: one.Tenant}
 		if one.Kind == load.Link || one.Kind == load.Clock {
 			about.Cause = one.Cause // it differs between replicas
+		}
+		if isDiskFailure(one.Kind, one.Cause) {
+			about.Cause = disk.ErrFailed.Error()
 		}
 		if _, ok := index[about]; !ok {
 			index[about] = len(s.Problems)
@@ -157,7 +174,7 @@ func (s Status) Attention() string {
 		case p.Tenant != "":
 			failing[p.Tenant] = true
 		case p.Kind == load.Store || p.Kind == load.Placement:
-			found = append(found, p.Kind.Describe())
+			found = append(found, p.Describe())
 		case p.Kind == load.Link || p.Kind == load.Clock:
 			if !slices.Contains(found, p.Kind.Describe()) { // several replicas can report it
 				found = append(found, p.Kind.Describe())
