@@ -18,7 +18,7 @@ import (
 
 const (
 	deploymentSize    = 4 // three voters and a spare
-	tenantsPerReplica = 3
+	tenantsPerReplica = 2
 )
 
 // A pod is a replica's addresses and disk, which outlast its process.

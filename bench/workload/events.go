@@ -55,8 +55,8 @@ func (b *Bench) events(ctx context.Context) error {
 		return errNoServers
 	}
 	var runs []func() error
-	for _, e := range allEvents {
-		for range min(b.Rounds, 3) {
+	for range min(b.Rounds, 3) {
+		for _, e := range allEvents {
 			for _, system := range b.only("tenure", stateless) {
 				runs = append(runs, func() error {
 					if err := b.measureEvent(ctx, e, system); err != nil {
