@@ -39,11 +39,11 @@ func startWriters(ctx context.Context, send func(context.Context, string, string
 		w.tenants = append(w.tenants, &writingTenant{path: "/notes/" + name, lastAck: time.Now()})
 	}
 	w.running.Go(func() {
-		ticker := time.NewTicker(writeInterval / time.Duration(len(tenants)))
-		defer ticker.Stop()
+		due := time.Now()
 		for n := 0; ; n++ {
+			due = due.Add(writeInterval / time.Duration(len(tenants)))
 			select {
-			case <-ticker.C:
+			case <-time.After(time.Until(due)): // a ticker would skip writes on a busy machine
 				w.running.Go(func() { w.write(ctx, w.tenants[n%len(tenants)], strconv.Itoa(n)) })
 			case <-w.stopped:
 				return
