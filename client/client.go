@@ -118,6 +118,7 @@ func Dial(cfg Config) (*Client, error) {
 	c.conns = route.NewClientPool(cfg.Network, cfg.Addrs, cfg.Clock)
 	c.router = &route.Router{
 		Endpoint: c.endpoint,
+		Self:     c,
 		Pool:     c.conns,
 		Clock:    cfg.Clock,
 		Largest:  func() time.Duration { return tenure.MaxTTL },
@@ -125,7 +126,7 @@ func Dial(cfg Config) (*Client, error) {
 		Stopped:  func() error { return errClosed },
 	}
 	if lifeline {
-		c.router.Lifeline = &route.Lifeline{Store: c, Pool: c.conns, Addrs: c.known, TLS: cfg.TLS, Stopped: c.life.Done()}
+		c.router.Lifeline = &route.Lifeline{Pool: c.conns, Addrs: c.known, TLS: cfg.TLS, Stopped: c.life.Done()}
 	}
 	c.store = c.router.Store()
 	owners.Cluster(c.conns.Addrs)
@@ -282,17 +283,32 @@ type attempt struct {
 // Lease implements [route.Endpoint].
 func (a attempt) Lease(ctx context.Context, b route.Batch) []tenure.Result {
 	results := a.Remote.Lease(ctx, b)
+	a.note(ctx, anyAnswer(results), b.Waits != nil)
+	return results
+}
+
+// Renew implements [route.Renewer].
+func (a attempt) Renew(ctx context.Context, req tenure.RenewRequest) route.Renewed {
+	renewed := a.Remote.Renew(ctx, req)
+	a.note(ctx, renewed.All || anyAnswer(renewed.Results), false)
+	return renewed
+}
+
+func anyAnswer(results []tenure.Result) bool {
+	return slices.ContainsFunc(results, func(r tenure.Result) bool { return !errors.Is(r.Err, tenure.ErrUnavailable) })
+}
+
+// note records whether the next attempt should use the same node.
+func (a attempt) note(ctx context.Context, answered, waited bool) {
 	// A call that waits in the queue may take as long as it likes; any other that
 	// gets no answer is a reason to ask elsewhere. So is a node that passes on nothing:
 	// it may be cut off from the others.
-	answered := slices.ContainsFunc(results, func(r tenure.Result) bool { return !errors.Is(r.Err, tenure.ErrUnavailable) })
-	if a.Conn.Err() != nil || a.Conn.Stalled() != nil || ctx.Err() != nil && b.Waits == nil || !answered && a.Flags&wire.FlagForwarded == 0 {
+	if a.Conn.Err() != nil || a.Conn.Stalled() != nil || ctx.Err() != nil && !waited || !answered && a.Flags&wire.FlagForwarded == 0 {
 		a.client.conns.Rotate(a.addr, a.Conn)
 		a.client.failed(a.addr)
 	} else if answered {
 		a.client.answered(a.addr)
 	}
-	return results
 }
 
 func (c *Client) answered(addr string) {

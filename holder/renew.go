@@ -1,6 +1,7 @@
 package holder
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -8,6 +9,7 @@ import (
 
 	"example.com/tenure"
 	"example.com/tenure/internal/congestion"
+	"example.com/tenure/internal/route"
 )
 
 // sendRenewals sends every renewal that is due, in batches of leases that have
@@ -89,12 +91,28 @@ func (h *Holder) renew(batch []*Lease, timeout time.Duration) {
 	ctx, cancel := h.attempt(h.life, timeout)
 	defer cancel()
 	sentAt := h.clock.Now()
-	results := h.store.Renew(ctx, req)
-	h.settle(batch, results, sentAt)
+	h.settle(batch, h.callRenew(ctx, req), sentAt)
+}
+
+// callRenew takes the cheaper way through the store's router, if it has one.
+func (h *Holder) callRenew(ctx context.Context, req tenure.RenewRequest) route.Renewed {
+	router := route.Of(h.store)
+	if router == nil {
+		return route.Renewed{Results: h.store.Renew(ctx, req)}
+	}
+	return router.Renew(ctx, req)
+}
+
+// renewalResult returns the result of the nth renewal of a batch, which is that of l.
+func (h *Holder) renewalResult(renewed route.Renewed, n int, l *Lease) tenure.Result {
+	if renewed.All {
+		return tenure.Result{Grant: tenure.Grant{Record: l.record(), TTL: h.cadence.ttl}}
+	}
+	return resultAt(renewed.Results, n)
 }
 
 // settle takes in the answers to a batch that was sent at sentAt.
-func (h *Holder) settle(batch []*Lease, results []tenure.Result, sentAt time.Duration) {
+func (h *Holder) settle(batch []*Lease, renewed route.Renewed, sentAt time.Duration) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	now := h.clock.Now()
@@ -105,7 +123,7 @@ func (h *Holder) settle(batch []*Lease, results []tenure.Result, sentAt time.Dur
 	var next time.Duration
 	again := make(map[int]time.Duration) // by number of failures: what fails together is retried together
 	for i, l := range batch {
-		result := resultAt(results, i)
+		result := h.renewalResult(renewed, i, l)
 		responded = responded || result.Err == nil || errors.Is(result.Err, tenure.ErrLost)
 		if h.settleOne(l, result, sentAt, now) {
 			resumed++

@@ -244,6 +244,10 @@ func (h *handler) replyLease(req *wire.Request, b route.Batch, results []tenure.
 			h.node.port.Keep(h.conn, results[i].Grant.TTL)
 		}
 	}
+	if req.Flags&wire.FlagBrief != 0 {
+		req.Reply(wire.AppendBriefAnswer(nil, b.Commands, results))
+		return
+	}
 	req.Reply(wire.AppendLeaseAnswer(nil, b.Commands, results))
 }
 

@@ -12,7 +12,7 @@ func (n *Node) newLifeline(network Network) *route.Lifeline {
 	if !route.SupportsLifeline(network) {
 		return nil
 	}
-	return &route.Lifeline{Store: n, Pool: n.conns, Addrs: n.otherAddrs, TLS: n.cfg.TLS, Stopped: n.life.Done()}
+	return &route.Lifeline{Pool: n.conns, Addrs: n.otherAddrs, TLS: n.cfg.TLS, Stopped: n.life.Done()}
 }
 
 func (n *Node) otherAddrs() []string {

@@ -148,6 +148,7 @@ func (n *Node) open(ctx context.Context) error {
 	relayer := &relayer{id: n.cfg.ID, life: n.life, raft: n.raft, peers: n.peers, machine: n.machine, conns: n.conns}
 	n.router = *n.raft.Router()
 	n.router.Endpoint = relayer.endpointOrRelay
+	n.router.Self = n
 	n.store = store{n.router.Store()}
 	if n.membership, err = n.newMembership(); err != nil {
 		return fmt.Errorf("%s: %w", n.guard.ForNode().Name, err)

@@ -82,8 +82,12 @@ type Applied struct {
 
 var recycled = sync.Pool{New: func() any { return new(Applied) }}
 
-// Recycle lets a later Apply reuse a. Nothing may read it afterwards.
-func (a *Applied) Recycle() { recycled.Put(a) }
+// Recycle lets a later Apply reuse a. Nothing may read it afterwards. It empties a, so that such
+// a read fails every time, and not only when it meets another entry's results.
+func (a *Applied) Recycle() {
+	*a = Applied{Results: a.Results[:0]}
+	recycled.Put(a)
+}
 
 // Lead says whether this node proposes entries, so that their results are
 // wanted.
@@ -101,7 +105,7 @@ type Entry struct {
 func (m *Machine) Apply(entry Entry) *Applied {
 	leading := m.leading.Load()
 	applied := recycled.Get().(*Applied)
-	results, err := m.apply(entry, applied.Results[:0])
+	results, err := m.apply(entry, applied.Results)
 	if err != nil {
 		m.cfg.Fail(err)
 		return nil

@@ -23,6 +23,11 @@ func (r Remote) Lease(ctx context.Context, b Batch) []tenure.Result {
 		return b.Fail(err)
 	}
 	answer, err := r.Conn.Call(ctx, wire.OpLease, r.Flags, request)
+	return r.results(b, answer, err)
+}
+
+// results returns the results of a call that ended with answer or err.
+func (r Remote) results(b Batch, answer []byte, err error) []tenure.Result {
 	if err != nil {
 		return b.Fail(Unavailable(err))
 	}

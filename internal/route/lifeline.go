@@ -20,11 +20,10 @@ import (
 // holder in a starved process. Such a caller must not wait for the network poller, for a
 // name server, or for a lock that a preempted goroutine may hold for long.
 type Lifeline struct {
-	Store   tenure.Store    // the node or client that offers the lifeline
 	Pool    *Pool           // supplies the hello, and checks the cluster
 	Addrs   func() []string // of the nodes to dial; it must not block
 	TLS     *auth.TLS       // nil for plain text
-	Stopped <-chan struct{} // closed when Store has stopped
+	Stopped <-chan struct{} // closed when the node or client has stopped
 
 	turn    atomic.Uint64
 	names   atomic.Pointer[map[string][]netip.Addr]
@@ -37,20 +36,14 @@ func SupportsLifeline(network wire.Network) bool {
 	return wire.CanPoll && (network == nil || network == wire.TCP())
 }
 
-// LifelineOf returns the lifeline of a node or a client, or nil. A store that wraps one of
-// them has none, because its own Renew method would be bypassed.
+// LifelineOf returns the lifeline of a node or a client, or nil. See [Of].
 func LifelineOf(store tenure.Store) *Lifeline {
-	routed, ok := store.(interface{ lifeline() *Lifeline })
-	if !ok {
+	router := Of(store)
+	if router == nil {
 		return nil
 	}
-	if l := routed.lifeline(); l != nil && l.Store == store {
-		return l
-	}
-	return nil
+	return router.Lifeline
 }
-
-func (v Store) lifeline() *Lifeline { return v.router.Lifeline }
 
 // The pause between refreshes starts short, because a new cluster's members and names appear
 // one by one.

@@ -24,21 +24,6 @@ func (v Store) Acquire(ctx context.Context, req tenure.AcquireRequest) []tenure.
 	return v.router.route(ctx, Batch{commands, waits})
 }
 
-// Renew implements [tenure.Store].
-func (v Store) Renew(ctx context.Context, req tenure.RenewRequest) []tenure.Result {
-	commands := spare.Commands.Make(len(req.Renewals))
-	for i, r := range req.Renewals {
-		c := &commands[i]
-		c.Kind, c.Owner = fsm.Renew, req.Owner
-		c.Key, c.Epoch, c.TTL = r.Key, r.Epoch, r.TTL
-	}
-	results := v.router.route(ctx, Batch{Commands: commands})
-	if ctx.Err() == nil { // else a leader in this process may still have the commands
-		spare.Commands.Free(commands)
-	}
-	return results
-}
-
 // Release implements [tenure.Store]. It is not sent again once it may have been
 // applied. Where it also forgets, the two are invalid, applied or of unknown
 // outcome as one.
@@ -86,12 +71,24 @@ type Router struct {
 	Stopped func() error
 	// Single is to make one attempt, whatever comes of it.
 	Single bool
+	// Self is the node or client whose requests the router sends; see [Of].
+	Self tenure.Store
 	// Lifeline is nil if the store offers none.
 	Lifeline *Lifeline
 	// Pool has the connections of a client, and is nil on a node.
 	Pool *Pool
 
 	embedding atomic.Pointer[Embedding]
+}
+
+// Of returns the router of a node or a client, or nil. A store that wraps one of them has none,
+// because its own methods would be bypassed.
+func Of(store tenure.Store) *Router {
+	routed, ok := store.(interface{ routes() *Router })
+	if !ok || routed.routes().Self != store {
+		return nil
+	}
+	return routed.routes()
 }
 
 // Store returns the store that sends its requests with r.
@@ -103,15 +100,19 @@ func (r *Router) route(ctx context.Context, b Batch) []tenure.Result {
 		return r.Once(ctx, b)
 	}
 	c := r.begin(b)
+	if len(c.open) > 0 {
+		c.try(ctx, len(c.open))
+	}
+	return c.retry(ctx)
+}
+
+// retry repeats what the first attempt has left open, and returns all results.
+func (c *routing) retry(ctx context.Context) []tenure.Result {
 	for attempt := 0; len(c.open) > 0; attempt++ {
-		if attempt == 0 || c.probe(ctx) {
-			c.try(ctx, len(c.open))
-		}
-		if len(c.open) == 0 {
-			break
-		}
-		if err := r.BackOff(ctx, attempt); err != nil {
+		if err := c.BackOff(ctx, attempt); err != nil {
 			c.giveUp(err)
+		} else if c.probe(ctx) {
+			c.try(ctx, len(c.open))
 		}
 	}
 	return c.results

@@ -27,18 +27,25 @@ func AppendLeaseRequest(dst []byte, commands []fsm.Command, waits []time.Duratio
 	if err != nil {
 		return dst, &NotSent{Err: err}
 	}
+	return appendLeaseEntry(dst, entry, len(commands), waits)
+}
+
+func appendLeaseEntry(dst, entry []byte, count int, waits []time.Duration) ([]byte, error) {
 	start := len(dst)
 	out := binary.AppendUvarint(slices.Grow(dst, len(entry)+binary.MaxVarintLen32), uint64(len(entry)))
 	out = appendWaits(append(out, entry...), waits)
 	if size := len(out) - start; size > MaxRequest {
 		return dst, &NotSent{Err: fmt.Errorf("%w: %d commands of %d bytes, at most %d are allowed: send smaller batches",
-			ErrOverload, len(commands), size, MaxRequest)}
+			ErrOverload, count, size, MaxRequest)}
 	}
 	return out, nil
 }
 
+// roomFor returns a capacity that fits an entry of so many commands with short names.
+func roomFor(commands int) int { return 96 + 40*commands }
+
 func entryOf(commands []fsm.Command) ([]byte, error) {
-	room := make([]byte, 0, 96+40*len(commands)) // fits short names
+	room := make([]byte, 0, roomFor(len(commands)))
 	if entry, ok := appendRenewals(room, commands); ok {
 		return entry, nil
 	}
@@ -98,7 +105,10 @@ func PeekLeaseRequest(p []byte) (first fsm.Command, n int, waits bool, err error
 	if c.err != nil {
 		return first, 0, false, c.err
 	}
-	first, n, err = fsm.Peek(entry)
+	first, n = peekRenewals(entry)
+	if n == 0 {
+		first, n, err = fsm.Peek(entry)
+	}
 	return first, n, len(c.rest()) > 0, err
 }
 

@@ -46,6 +46,10 @@ const FlagForwarded byte = 1
 // operator, and older nodes ignore it.
 const FlagLifeline byte = 2
 
+// FlagBrief marks renewals whose caller accepts the response of [AppendBriefAnswer]. Older nodes
+// ignore it, and send a result for each renewal.
+const FlagBrief byte = 4
+
 // Follow asks for the next events of a watch. Without an ID it begins one, and is
 // answered at once. The node ends a watch that is not asked for again soon.
 type Follow struct {
@@ -178,6 +182,7 @@ func (c *Conn) AskFor(ctx context.Context, op, flags byte, request any, read fun
 const (
 	answerDone    = 0 // its message or results follow
 	answerFailure = 1 // a failure follows
+	answerRenewed = 2 // nothing follows; see AppendBriefAnswer
 )
 
 // AppendAnswer appends the answer of an operation that succeeded; m is nil

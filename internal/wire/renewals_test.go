@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"example.com/tenure"
 	"example.com/tenure/fsm"
 	"example.com/tenure/internal/spare"
 )
@@ -71,6 +72,10 @@ func TestRenewalsKeepTheirEncoding(t *testing.T) {
 func checkDecoders(t *testing.T, entry []byte) {
 	t.Helper()
 	got := decodeRenewals(entry)
+	first, count := peekRenewals(entry)
+	if count != len(got) || count > 0 && first != got[0] {
+		t.Fatalf("%x: peeked at %+v of %d, and decoded %+v", entry, first, count, got)
+	}
 	if got == nil {
 		return
 	}
@@ -103,4 +108,63 @@ func FuzzRenewals(f *testing.F) {
 	entry, _ := appendRenewals(nil, renewalsOf(3))
 	f.Add(entry[:len(entry)-crc32.Size])
 	f.Fuzz(func(t *testing.T, body []byte) { checkDecoders(t, withChecksum(body)) })
+}
+
+// A holder's request has the bytes that its commands would have.
+func TestRenewRequestKeepsItsEncoding(t *testing.T) {
+	for _, test := range []struct {
+		name    string
+		ttls    []time.Duration
+		onePass bool
+	}{
+		{"one", []time.Duration{time.Second}, true},
+		{"uniform", slices.Repeat([]time.Duration{time.Minute}, 200), true},
+		{"none", nil, false},
+		{"two TTLs", []time.Duration{time.Second, time.Minute}, false},
+		{"fractional TTL", []time.Duration{time.Second + 1}, false},
+		{"too many", slices.Repeat([]time.Duration{time.Minute}, fsm.MaxCommands+1), false},
+	} {
+		req := tenure.RenewRequest{Owner: "r1/ab"}
+		for i, ttl := range test.ttls {
+			req.Renewals = append(req.Renewals, tenure.Renewal{Key: fmt.Sprint("tenant-ä", i), Epoch: uint64(i) << 20, TTL: ttl})
+		}
+		got, ok := AppendRenewRequest(nil, req)
+		if ok != test.onePass {
+			t.Errorf("%s: written in one pass: %t", test.name, ok)
+		}
+		if want, _ := AppendLeaseRequest(nil, fsm.Renewals(req), nil); ok && !bytes.Equal(got, want) {
+			t.Errorf("%s: got %x, want %x", test.name, got, want)
+		}
+	}
+}
+
+func TestBriefAnswerOnlyIfAllWereRenewed(t *testing.T) {
+	for name, change := range map[string]func(*fsm.Command, *tenure.Result){
+		"unchanged":   func(*fsm.Command, *tenure.Result) {},
+		"refused":     func(_ *fsm.Command, r *tenure.Result) { r.Err = &tenure.UnavailableError{} },
+		"shorter TTL": func(_ *fsm.Command, r *tenure.Result) { r.Grant.TTL /= 2 },
+		"longer TTL":  func(_ *fsm.Command, r *tenure.Result) { r.Grant.TTL *= 2 },
+		"key":         func(_ *fsm.Command, r *tenure.Result) { r.Grant.Record.Key = "another" },
+		"owner":       func(_ *fsm.Command, r *tenure.Result) { r.Grant.Record.Owner = "another" },
+		"epoch":       func(_ *fsm.Command, r *tenure.Result) { r.Grant.Record.Epoch++ },
+		"not held":    func(_ *fsm.Command, r *tenure.Result) { r.Grant.Record.Held = false },
+		"forget":      func(c *fsm.Command, _ *tenure.Result) { c.Kind = fsm.Forget },
+	} {
+		for changed := range 3 {
+			commands := renewalsOf(3)
+			var results []tenure.Result
+			for _, c := range commands {
+				record := tenure.Record{Key: c.Key, Owner: c.Owner, Epoch: c.Epoch, Held: true}
+				results = append(results, tenure.Result{Grant: tenure.Grant{Record: record, TTL: c.TTL}})
+			}
+			change(&commands[changed], &results[changed])
+			answer := AppendBriefAnswer(nil, commands, results)
+			if AllRenewed(answer) != (name == "unchanged") {
+				t.Errorf("%s, renewal %d: the response is %x", name, changed, answer)
+			}
+			if !AllRenewed(answer) && !bytes.Equal(answer, AppendLeaseAnswer(nil, commands, results)) {
+				t.Errorf("%s, renewal %d: %x is not the full response", name, changed, answer)
+			}
+		}
+	}
 }
