@@ -22,6 +22,8 @@ type crew struct {
 	clients []*client.Client
 	holders []*holder.Holder
 	leases  []*holder.Lease
+
+	changing sync.Mutex // guards the elements of leases while they are replaced
 }
 
 // hire starts holders that hold n leases together. It completes cfg for each of them.
@@ -98,6 +100,7 @@ func (w *crew) use(stop <-chan struct{}) (t tally) {
 		next := time.After(useEvery)
 		t.lost = 0
 		fenced := 0
+		w.changing.Lock()
 		for _, l := range w.leases {
 			if l.AssertHeld() == nil {
 				continue
@@ -108,6 +111,7 @@ func (w *crew) use(stop <-chan struct{}) (t tally) {
 				fenced++
 			}
 		}
+		w.changing.Unlock()
 		t.fenced = max(t.fenced, fenced)
 		select {
 		case <-stop:

@@ -21,7 +21,8 @@ const etcdSharedLease = "etcd-shared-lease"
 
 // renewSome measures the CPU time that three servers and 100 holders need to keep 100,000
 // keys alive, with a TTL of 10 s. etcd gets streamed keep-alives. The systems run one
-// after the other, so that an overloaded one cannot starve the others.
+// after the other, so that an overloaded one cannot starve the others. A second measurement
+// replaces 1% of the keys in each renewal period.
 func (b *Bench) renewSome(ctx context.Context) error {
 	for _, system := range b.only(contender.Tenure, etcdSharedLease, contender.Etcd) {
 		if err := b.renewSomeOn(ctx, system); err != nil {
@@ -46,6 +47,22 @@ func (b *Bench) renewSomeOn(ctx context.Context, system string) error {
 	if err := b.profile(c, "renew-100k-"+system); err != nil {
 		return err
 	}
+	if err := b.measureCores(c, "renew/100k", system); err != nil {
+		return err
+	}
+	if k.replace != nil {
+		stop := churn(ctx, b.Holders, b.Leases, k.replace)
+		err := b.measureCores(c, "renew/100k/changing", system)
+		if err := errors.Join(err, stop()); err != nil {
+			return err
+		}
+	}
+	b.Results.Add("renew/100k/lost", system, "leases lost", float64(k.lost()))
+	return nil
+}
+
+// measureCores records the CPU time of the servers, of this process's holders, and of both.
+func (b *Bench) measureCores(c *cluster.Cluster, name, system string) error {
 	for range b.Rounds {
 		began := time.Now()
 		before, errBefore := c.CPU()
@@ -57,12 +74,12 @@ func (b *Bench) renewSomeOn(ctx context.Context, system string) error {
 			return err
 		}
 		cores := (after - before).Seconds() / time.Since(began).Seconds()
-		b.Results.Add("renew/100k", system, "cores", cores)
+		b.Results.Add(name, system, "cores", cores)
 		holders := own.Seconds() / time.Since(began).Seconds()
-		b.Results.Add("renew/100k/holders", system, "cores", holders)
-		b.logf("renew/100k: the servers of %s use %.3f cores, and its holders %.3f", system, cores, holders)
+		b.Results.Add(name+"/holders", system, "cores", holders)
+		b.Results.Add(name+"/total", system, "cores", cores+holders)
+		b.logf("%s: the servers of %s use %.3f cores, and its holders %.3f", name, system, cores, holders)
 	}
-	b.Results.Add("renew/100k/lost", system, "leases lost", float64(k.lost()))
 	return nil
 }
 
@@ -72,6 +89,8 @@ type keeper struct {
 	home   *cluster.Cluster
 	stop   func()
 	lost   func() int // is called once, at the end
+
+	replace replacer // nil for etcd with a lease per key
 }
 
 func (k *keeper) begin(ctx context.Context, b *Bench) error {
@@ -85,6 +104,7 @@ func (k *keeper) begin(ctx context.Context, b *Bench) error {
 	stop, used := make(chan struct{}), make(chan tally, 1)
 	go func() { used <- w.use(stop) }()
 	k.stop = w.dismiss
+	k.replace = w.replace
 	k.lost = func() int {
 		close(stop)
 		t := <-used
@@ -99,6 +119,7 @@ func (k *keeper) begin(ctx context.Context, b *Bench) error {
 func (k *keeper) beginEtcd(ctx context.Context, b *Bench) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var clients []*clientv3.Client
+	var shared []clientv3.LeaseID // of each client
 	var wg sync.WaitGroup
 	var ended atomic.Int64
 	k.lost = func() int { return int(ended.Load()) }
@@ -119,6 +140,7 @@ func (k *keeper) beginEtcd(ctx context.Context, b *Bench) error {
 		var ids []clientv3.LeaseID
 		if k.system == etcdSharedLease {
 			ids, err = grantShared(ctx, client, from, to)
+			shared = append(shared, ids...)
 		} else {
 			ids, err = grantMany(ctx, client, to-from, calmWorkers, int64(renewTTL/time.Second), false)
 		}
@@ -137,6 +159,11 @@ func (k *keeper) beginEtcd(ctx context.Context, b *Bench) error {
 					ended.Add(int64((to - from) / len(ids)))
 				}
 			})
+		}
+	}
+	if k.system == etcdSharedLease {
+		k.replace = func(ctx context.Context, holder int, changes []change) error {
+			return replaceShared(ctx, clients[holder], shared[holder], changes)
 		}
 	}
 	return nil
