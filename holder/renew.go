@@ -91,7 +91,8 @@ func (h *Holder) renew(batch []*Lease, timeout time.Duration) {
 	ctx, cancel := h.attempt(h.life, timeout)
 	defer cancel()
 	sentAt := h.clock.Now()
-	h.settle(batch, h.callRenew(ctx, req), sentAt)
+	renewed := h.callRenew(ctx, req)
+	h.settle(batch, renewed, sentAt)
 }
 
 // callRenew takes the cheaper way through the store's router, if it has one.
