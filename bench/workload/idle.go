@@ -15,8 +15,12 @@ import (
 	"example.com/tenure/bench/internal/busy"
 )
 
-// idleSpares is the number of replicas without a vote in a fleet with seats.
-const idleSpares = 2
+const (
+	// idleSpares is the number of replicas without a vote in a fleet with seats.
+	idleSpares = 2
+	// idleSettling is the time in which a new fleet chooses its voters.
+	idleSettling = 10 * time.Second
+)
 
 // An idleProcess is a member of an idle cluster.
 type idleProcess struct {
@@ -28,7 +32,7 @@ type idleProcess struct {
 // idle measures the mean CPU time and wakeups of the voters and the spares of clusters without
 // clients. All clusters run concurrently, so they meet the same conditions. It needs Linux.
 func (b *Bench) idle(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, startTime+time.Duration(b.Rounds+2)*b.Window)
+	ctx, cancel := context.WithTimeout(ctx, startTime+idleSettling+time.Duration(b.Rounds)*b.Window)
 	defer cancel()
 	var all []idleProcess
 	for _, system := range b.only(contender.Etcd) {
@@ -63,7 +67,7 @@ func (b *Bench) idle(ctx context.Context) error {
 			return fmt.Errorf("%s: %w", p.system, err)
 		}
 	}
-	time.Sleep(b.Window) // the clusters' start is over
+	time.Sleep(idleSettling)
 	groups, err := groupByRole(all)
 	if err != nil {
 		return err
