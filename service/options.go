@@ -38,7 +38,7 @@ const (
 // Options configure a replica. The zero value is a single replica on loopback, with
 // its data in files. Errors name a field by its flag; see [Parse].
 type Options struct {
-	// ID names the replica and its node. The default is r1.
+	// ID names the replica and its node. The default is r1, or with Seeds the host's name and a suffix.
 	ID string
 	// HTTP is the address on which the service listens. The default is 127.0.0.1:8001.
 	HTTP string
