@@ -374,3 +374,33 @@ func TestRestoreAtEveryStep(t *testing.T) {
 		}
 	})
 }
+
+// A second copy that overtakes the first must not make it ask for a new lease.
+func TestOverlappingCopiesNameTheirCause(t *testing.T) {
+	ctx := t.Context()
+	for step, more := 1, true; more; step++ {
+		b, log := history(t)
+		source, backup := durable.New(b), newGuarded()
+		must(t, source.CopyTo(ctx, durable.New(backup), nil))
+		must(t, log.Checkpoint(ctx, 3, strings.NewReader("a b c")))
+		var mu sync.Mutex
+		calls := 0
+		overtaken := durable.New(backup.intercepted(func(_ string, call func() error) error {
+			mu.Lock()
+			defer mu.Unlock()
+			calls++
+			if calls == step {
+				add(t, log, "e")
+				must(t, log.Checkpoint(ctx, 5, strings.NewReader("a b c d e")))
+				must(t, source.CopyTo(ctx, durable.New(backup), nil))
+			}
+			return call()
+		}))
+		var keyErr error
+		err := source.CopyTo(ctx, overtaken, func(info durable.KeyInfo) { keyErr = info.Err })
+		if errors.Is(errors.Join(err, keyErr), durable.ErrSealed) {
+			t.Errorf("overtaken at step %d: %v, %v", step, err, keyErr)
+		}
+		more = calls >= step
+	}
+}

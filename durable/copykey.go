@@ -66,8 +66,15 @@ func (c *keyCopy) run(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	return c.to.deleteListed(ctx, h, c.version, c.names)
+	err = c.to.deleteListed(ctx, h, c.version, c.names)
+	if errors.Is(err, errSuperseded) {
+		return errOverlap
+	}
+	return err
 }
+
+// errOverlap replaces the error for a lost lease, because a copy holds none.
+var errOverlap = fmt.Errorf("%w: another process has changed the key in the destination", ErrWrongStore)
 
 // hasAnotherLog reports whether the source has nothing of the log that was copied, as after an
 // Erase or a Restore. All objects of another log have later epochs.
@@ -79,7 +86,7 @@ func (c *keyCopy) hasAnotherLog() bool {
 
 func (c *keyCopy) swap(ctx context.Context, h head) (err error) {
 	if c.version, err = c.to.swapHead(ctx, c.version, h); errors.Is(err, errSuperseded) {
-		return fmt.Errorf("%w: another process has changed the key in the destination", ErrWrongStore)
+		return errOverlap
 	}
 	c.head = h
 	return err
