@@ -5,7 +5,7 @@ go 1.25.0
 replace example.com/tenure => ../..
 
 require (
-	example.com/tenure v0.7.0
+	example.com/tenure v0.8.0
 	google.golang.org/grpc v1.83.2
 	google.golang.org/protobuf v1.36.12
 )
