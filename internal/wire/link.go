@@ -168,14 +168,11 @@ func (l *link) Read(p []byte) (int, error) {
 	return l.conn.Read(p)
 }
 
-// beatSlots is the number of instants per PingInterval at which links beat. A wakeup costs more
-// than a beat or a pong, so links share wakeups. With one slot, all clients would ping together.
-const beatSlots = 10
-
-// untilBeat returns the time until the slot that is nearest to one PingInterval from now.
+// untilBeat returns the time until the multiple of PingInterval that is nearest to one PingInterval
+// from now. A wakeup costs more than a beat or a pong, so all links share theirs.
 func (l *link) untilBeat() time.Duration {
 	now := time.Now()
-	return now.Add(l.config.PingInterval).Round(l.config.PingInterval / beatSlots).Sub(now)
+	return now.Add(l.config.PingInterval).Round(l.config.PingInterval).Sub(now)
 }
 
 // onBeat runs once a PingInterval.

@@ -9,7 +9,7 @@ import (
 	"example.com/tenure/internal/wire/wiretest"
 )
 
-// Links that open at different times beat at a few shared instants, each once per interval.
+// Links that open at different times beat at one shared instant per interval.
 func TestLinksShareWakeups(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const interval = time.Second
@@ -17,11 +17,11 @@ func TestLinksShareWakeups(t *testing.T) {
 		slots := make(map[int]bool)
 		for range 100 {
 			time.Sleep(13 * time.Millisecond)
-			last := time.Now()
+			last := time.Now().Round(interval)
 			l := &link{onSilence: func(time.Duration) {
 				mu.Lock()
 				defer mu.Unlock()
-				if since := time.Since(last); (since - interval).Abs() > interval/20 {
+				if since := time.Since(last); since != interval {
 					t.Errorf("a beat came after %v", since)
 				}
 				last = time.Now()
@@ -34,8 +34,8 @@ func TestLinksShareWakeups(t *testing.T) {
 		time.Sleep(3 * interval)
 		mu.Lock()
 		defer mu.Unlock()
-		if len(slots) != beatSlots {
-			t.Errorf("the links beat at %d instants per interval, want %d", len(slots), beatSlots)
+		if len(slots) != 1 {
+			t.Errorf("the links beat at %d instants per interval, want 1", len(slots))
 		}
 	})
 }
