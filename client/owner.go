@@ -80,6 +80,7 @@ func (c *Client) keepCopy() error {
 	// still to come, and be undone only by later ones.
 	c.copy.records, c.copy.heard = records, w.heard
 	c.copy.mu.Unlock()
+	c.conns.CopyChanged()
 	for {
 		if err := c.takeIn(w); err != nil {
 			return err
@@ -94,6 +95,9 @@ var errMissed = errors.New("the watch missed changes")
 
 // takeIn takes in all that the watch has got, and how new that is.
 func (c *Client) takeIn(w *watch) error {
+	if w.pending() {
+		defer c.conns.CopyChanged()
+	}
 	c.copy.mu.Lock()
 	defer c.copy.mu.Unlock()
 	for w.pending() {

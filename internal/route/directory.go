@@ -70,6 +70,16 @@ func (p *Pool) Direct(to *wire.Referral) {
 // which Direct has pinned it. Call it before the client is shared.
 func (p *Pool) RequirePermits(source *permit.Source) { p.directory.permits = source }
 
+// OnCopyChange makes the client call f after each change of its copy of the followed records. f must not block.
+func (p *Pool) OnCopyChange(f func()) { p.copyChanged.Store(&f) }
+
+// CopyChanged calls the function of [Pool.OnCopyChange], if there is one.
+func (p *Pool) CopyChanged() {
+	if f := p.copyChanged.Load(); f != nil {
+		(*f)()
+	}
+}
+
 // PermitsOf returns the permits that a store's leases need, or nil.
 func PermitsOf(store tenure.Store) *permit.Source {
 	client, ok := store.(interface{ pool() *Pool })

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"example.com/tenure"
@@ -22,7 +23,8 @@ type Pool struct {
 	// meet says why this end has nothing to do with a node that it reached, or nil.
 	meet func(addr string, node wire.Hello) *wire.Refused
 
-	directory directory // of a client
+	directory   directory // of a client
+	copyChanged atomic.Pointer[func()]
 
 	// ctx ends when the pool is closed, and every dial with it.
 	ctx context.Context

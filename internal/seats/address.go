@@ -114,7 +114,7 @@ type addressLoop struct {
 }
 
 func (l *addressLoop) step(ctx context.Context) {
-	if time.Since(l.checked) < addressInterval {
+	if time.Since(l.checked) < addressInterval-tick/2 {
 		return
 	}
 	l.checked = time.Now()

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"example.com/tenure"
 	"example.com/tenure/client"
@@ -45,11 +46,13 @@ func newConnection(cfg *Config, known *view.View, local *localNode) (c *connecti
 }
 
 // seats returns the seats in the client's copy, and whether a leader has recently confirmed it.
-func (c *connection) seats() (b seatTable, fresh bool) {
+func (c *connection) seats() (b seatTable, fresh bool) { return c.seatsWithin(staleAfter) }
+
+func (c *connection) seatsWithin(age time.Duration) (b seatTable, fresh bool) {
 	for i, key := range c.keys {
 		o := c.client.Owner(key)
 		b[i] = seat{occupant: parseOccupant(o.Owner), epoch: o.Epoch, held: o.Held, expired: o.Expired}
-		fresh = o.Age >= 0 && o.Age < staleAfter
+		fresh = o.Age >= 0 && o.Age < age
 	}
 	return b, fresh
 }

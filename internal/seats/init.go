@@ -28,6 +28,7 @@ func (r *recoverer) operate(ctx context.Context, ask func(context.Context) surve
 	}
 	r.view.SetOperating(true)
 	defer r.view.SetOperating(false)
+	defer r.life.rhythm.stir()
 	found := ask(ctx)
 	if err := ctx.Err(); err != nil { // the survey is incomplete
 		return err

@@ -114,6 +114,8 @@ func assemble(cfg Config) (k *Keeper, err error) {
 
 // startLoops gives each loop a goroutine, so that the seat's renewal never waits for the disk or the store.
 func (k *Keeper) startLoops() {
+	k.life.rhythm.idle = k.idle
+	route.PoolOf(k.conn.client).OnCopyChange(k.life.rhythm.stir)
 	seat := &seatLoop{cfg: k.cfg, log: k.log, life: k.life, view: k.view, local: k.local, conn: k.conn}
 	k.life.repeat(seat.step)
 	membership := &membershipLoop{cfg: k.cfg, log: k.log, life: k.life, view: k.view, peers: k.peers, local: k.local, conn: k.conn}
@@ -128,10 +130,20 @@ func (k *Keeper) startLoops() {
 	}
 	if k.cfg.recorded() {
 		read := &readLoop{life: k.life, store: k.store, conn: k.conn}
-		k.life.repeat(read.step)
+		k.life.start(read.run)
 		autoRecovery := &autoRecoveryLoop{cfg: k.cfg, log: k.log, life: k.life, view: k.view, peers: k.peers, store: k.store, local: k.local, conn: k.conn, recovery: k.recovery}
 		k.life.repeat(autoRecovery.step)
 	}
+}
+
+// idle reports whether the replica is a spare of a complete cluster, whose copy of the seats stays
+// fresh for restTick. A voter never rests, because Raft wakes it at every tick anyway.
+func (k *Keeper) idle() bool {
+	if k.local.state() != outside || k.life.leavingFor() > 0 || !k.surplus.passed.Load() || k.store.disputed() {
+		return false
+	}
+	table, fresh := k.conn.seatsWithin(staleAfter - restTick)
+	return fresh && table.taken() >= k.cfg.Count && table.crowded() < 0 && !table.seats(k.local.id())
 }
 
 // ID returns the node's ID, which is the one in its directory.

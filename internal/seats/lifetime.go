@@ -19,13 +19,14 @@ type lifetime struct {
 	stop    context.CancelCauseFunc
 	leaving atomic.Pointer[time.Time]
 	closing atomic.Bool // the replica has released its leases
+	rhythm  rhythm
 
 	mu      sync.Mutex // keeps a goroutine from starting after end
 	running sync.WaitGroup
 }
 
 func newLifetime() *lifetime {
-	l := &lifetime{opened: time.Now()}
+	l := &lifetime{opened: time.Now(), rhythm: rhythm{events: make(chan struct{})}}
 	l.ctx, l.cancel = context.WithCancel(context.Background())
 	l.working, l.stop = context.WithCancelCause(l.ctx)
 	return l
@@ -42,12 +43,12 @@ func (l *lifetime) start(f func(context.Context)) bool {
 	return true
 }
 
-// repeat calls step at every tick, in a goroutine of its own.
+// repeat calls step at every tick unless the replica rests, in a goroutine of its own.
 func (l *lifetime) repeat(step func(context.Context)) {
 	l.start(func(ctx context.Context) {
 		for ctx.Err() == nil {
 			step(ctx)
-			sleep(ctx, time.Until(time.Now().Truncate(tick).Add(tick))) // all steps share one wakeup
+			l.rhythm.await(ctx, time.Now().Add(restTick))
 		}
 	})
 }
@@ -56,6 +57,7 @@ func (l *lifetime) repeat(step func(context.Context)) {
 func (l *lifetime) leave() {
 	now := time.Now()
 	l.leaving.CompareAndSwap(nil, &now)
+	l.rhythm.stir()
 }
 
 // leavingFor returns the time since leave, or 0 before it.

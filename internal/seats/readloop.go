@@ -25,6 +25,13 @@ type readLoop struct {
 	patient atomic.Bool // the read with more time is running
 }
 
+func (l *readLoop) run(ctx context.Context) {
+	for ctx.Err() == nil {
+		l.step(ctx)
+		l.life.rhythm.await(ctx, l.began.Add(readInterval))
+	}
+}
+
 func (l *readLoop) step(ctx context.Context) {
 	interval := readInterval
 	if _, connected := l.conn.seats(); !connected || l.store.disputed() {
@@ -35,6 +42,9 @@ func (l *readLoop) step(ctx context.Context) {
 	}
 	l.began = time.Now()
 	_, err := l.store.readWithin(ctx, readInterval)
+	if err != nil || !l.store.watched().since.Before(l.began) { // the record has changed
+		l.life.rhythm.stir()
+	}
 	if err == nil || l.patient.Swap(true) {
 		return
 	}
