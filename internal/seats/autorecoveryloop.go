@@ -213,9 +213,11 @@ func (l *autoRecoveryLoop) supersede(ctx context.Context, now recordSituation) e
 	if now.member {
 		deference = memberDeference
 	}
+	began := time.Now()
 	_, err := l.recovery.recover(ctx, req, mandate{challenged: now.record, overdue: time.Since(l.dueSince) >= deference})
 	if !errors.As(err, new(deferral)) && !errors.Is(err, clusterrecord.ErrChanged) { // the survivor has had no chance either
-		l.dueSince = time.Now()
+		// This replica's pause, the survivor's attempt and its pause can each last as long as this attempt.
+		l.dueSince = time.Now().Add(3 * min(time.Since(began), proxyTimeout))
 	}
 	return err
 }
