@@ -60,7 +60,7 @@ func (rf *Raft) lead(ctx context.Context, r *raft.Raft) {
 	rf.log.Info("leading", "term", r.CurrentTerm())
 	s.Run(ctx)
 	if s.Established() {
-		rf.fresh.led(rf.cfg.Clock.Now() - rf.Timeouts().Election)
+		rf.fresh.led(rf.cfg.Clock.Now() - rf.Timeouts().Election - rf.repeatEvery()) // an unsent repetition counts as contact
 	}
 	rf.sequencer.Store(nil)
 	rf.machine.Lead(false)

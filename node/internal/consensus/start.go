@@ -175,7 +175,7 @@ func (rf *Raft) openTransport(p *port.Port, directory Directory) *port.Transport
 		Excuses:        rf.pacer.excuses,
 		ExcuseInterval: rf.cfg.ElectionTimeout / 4,
 		QuietFor:       rf.cfg.ElectionTimeout / 4,
-		RepeatEvery:    min(rf.cfg.ElectionTimeout/4, lifetime.Grid/2),
+		RepeatEvery:    rf.repeatEvery(),
 		Terms:          rf.guard,
 		Find:           directory.Find,
 		Cleared:        directory.Cleared(),
@@ -238,3 +238,6 @@ func (rf *Raft) wakeAfterFailure(r *raft.Raft) {
 		r.Barrier(enqueueTimeout)
 	}
 }
+
+// repeatEvery returns how often an idle leader repeats its commit index.
+func (rf *Raft) repeatEvery() time.Duration { return min(rf.cfg.ElectionTimeout/4, lifetime.Grid/2) }
