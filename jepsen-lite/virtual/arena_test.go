@@ -195,6 +195,22 @@ func TestFaultsThatOverlap(t *testing.T) {
 	}
 }
 
+// The other nodes start while the restored node, which is the only member, is down. They must
+// join once it is back. They start in a random order, so the test runs the plan several times.
+func TestKillDuringARestore(t *testing.T) {
+	longtest.Require(t)
+	p := plan.Draw(1, plan.Options{Safety: 8 * time.Second, Kinds: []string{plan.Kill, plan.Restore}, Workload: []string{plan.Contended}})
+	second := plan.Duration(time.Second)
+	p.Nodes = 5
+	p.Faults = []plan.Fault{
+		{Kind: plan.Restore, At: 2 * second, For: 2 * second, Targets: []string{"n1", "n2", "n3"}},
+		{Kind: plan.Kill, At: 3 * second, For: 3 * second, Targets: []string{"n1"}},
+	}
+	for range 4 {
+		wholly(t, p)
+	}
+}
+
 // Nodes with a long election timeout take long to bootstrap their cluster, and are not blamed for it.
 func TestBootstrapWithALongElectionTimeout(t *testing.T) {
 	if testing.Short() {

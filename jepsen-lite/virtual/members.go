@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"time"
 
 	"example.com/tenure"
@@ -145,24 +146,19 @@ func (a *arena) lists(ctx context.Context, n *node.Node, name string, wanted boo
 	return nil
 }
 
-// anyMember returns the address of a node that can admit another: the leader, or else a running
-// node.
-func (a *arena) anyMember(but string) string {
-	if leader := a.leader(); leader != "" && leader != but {
-		return a.nodes[leader].addr()
+// joinList returns the value of [node.Config.Join] for a node: the leader's address, followed by
+// those of all other nodes. One address is not enough, because the only member may be down now.
+func (a *arena) joinList(joiner string) string {
+	var addrs []string
+	if leader := a.leader(); leader != "" && leader != joiner {
+		addrs = append(addrs, a.nodes[leader].addr())
 	}
-	first := ""
 	for i := range a.plan.Nodes {
-		name := plan.NodeName(i)
-		if name == but {
-			continue
+		if name := plan.NodeName(i); name != joiner {
+			addrs = append(addrs, addr(name))
 		}
-		if n, _ := a.nodes[name].running(); n != nil {
-			return a.nodes[name].addr()
-		}
-		first = name
 	}
-	return addr(first)
+	return strings.Join(addrs, ",")
 }
 
 // loseDisks restarts nodes with empty disks and unchanged flags. It skips a node unless the

@@ -131,7 +131,7 @@ func (s *server) start() error {
 	cfg := a.config(s.name, s.addr())
 	cfg.Storage, cfg.Network, cfg.Clock = stillDisk{s.disk(), still, host}, host, clock
 	if s.joining() {
-		cfg.Join, cfg.Peers = a.anyMember(s.name), nil
+		cfg.Join, cfg.Peers = a.joinList(s.name), nil
 	}
 	n, err := node.Open(a.ctx, cfg)
 	if err != nil {
