@@ -235,3 +235,26 @@ func TestSlowDisksMoveNothing(t *testing.T) {
 		}
 	})
 }
+
+// With one shared phase, a replica that has lost its store waits longer for another's confirmation.
+func TestPingsKeepThePhaseOfTheirReplica(t *testing.T) {
+	var last sync.Map // the time of each replica's latest call
+	record := func(w *world) {
+		w.change = func(c *fleet.Config[*book]) {
+			c.Ping = func(context.Context) error {
+				last.Store(c.Replica, time.Now())
+				return nil
+			}
+		}
+	}
+	inWorld(t, 1, 0, record, func(w *world, _ []*replica) {
+		time.Sleep(300 * time.Millisecond)
+		w.join("r2")
+		time.Sleep(time.Minute)
+		first, _ := last.Load("r1")
+		second, _ := last.Load("r2")
+		if first.(time.Time).Equal(second.(time.Time)) {
+			w.Errorf("both replicas called Ping at %v", first)
+		}
+	})
+}
