@@ -170,6 +170,26 @@ func TestAlarmAwakeAndAsleep(t *testing.T) {
 	})
 }
 
+// A program may report work that is due as time.Now(), which is rarely a whole millisecond.
+func TestAlarmThatIsAlwaysDueNow(t *testing.T) {
+	reportNow := func(c *fleet.Config[*book]) {
+		stored := c.NextAlarm
+		c.NextAlarm = func(ctx context.Context, b *book) (time.Time, error) {
+			time.Sleep(time.Microsecond)
+			next, err := stored(ctx, b)
+			if !next.IsZero() && next.Before(time.Now()) {
+				next = time.Now()
+			}
+			return next, err
+		}
+	}
+	withAlarms(t, func(w *world, all []*replica, a *agenda) {
+		w.must(a.set(all[0], "ann", time.Second, 10*time.Second)) // awake, and then asleep
+		time.Sleep(11 * time.Second)
+		a.expect(w, "ann", 2, promptly)
+	}, reportNow)
+}
+
 func TestAlarmOfListedTenant(t *testing.T) {
 	withAlarms(t, func(w *world, all []*replica, a *agenda) {
 		w.must(a.set(all[0], "ann", time.Second, time.Minute))

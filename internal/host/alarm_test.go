@@ -4,6 +4,7 @@ package host_test
 
 import (
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -234,6 +235,9 @@ func TestOpenWithoutTheHeaderKeepsTheAlarm(t *testing.T) {
 	s.await("close cancelled")
 	s.await("a alarm x")
 	eventually(t, "the hints are removed", func() bool { return s.hints() == 0 })
+	if calls := s.seen(" x"); slices.Index(calls, "a alarm x") > 4 { // open, request, close and open
+		t.Errorf("the first wake did not run the alarm: %q", calls)
+	}
 	if len(s.seen("open x")) > 1 && !strings.Contains(a.output(), "the response to open has no Tenure-Alarm") {
 		t.Error("no warning")
 	}

@@ -118,6 +118,9 @@ func (t *Tenure) next(ctx context.Context) (instant, error) {
 	if err := task.Guard("NextAlarm", func() (err error) { next, err = t.calls.Next(context.WithValue(ctx, tenureKey{}, t)); return err }); err != nil {
 		return never, fmt.Errorf("NextAlarm: %w", err)
 	}
+	if !next.IsZero() && !next.After(time.Now()) {
+		return min(instantOf(next), now()), nil // rounded up, the result of time.Now() would never be due
+	}
 	return instantOf(next), nil
 }
 
