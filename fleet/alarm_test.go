@@ -170,23 +170,44 @@ func TestAlarmAwakeAndAsleep(t *testing.T) {
 	})
 }
 
-// A program may report work that is due as time.Now(), which is rarely a whole millisecond.
-func TestAlarmThatIsAlwaysDueNow(t *testing.T) {
-	reportNow := func(c *fleet.Config[*book]) {
-		stored := c.NextAlarm
-		c.NextAlarm = func(ctx context.Context, b *book) (time.Time, error) {
-			time.Sleep(time.Microsecond)
-			next, err := stored(ctx, b)
-			if !next.IsZero() && next.Before(time.Now()) {
-				next = time.Now()
-			}
-			return next, err
+// reportNow makes NextAlarm report due work as time.Now(), which is not a whole millisecond.
+func reportNow(c *fleet.Config[*book]) {
+	stored := c.NextAlarm
+	c.NextAlarm = func(ctx context.Context, b *book) (time.Time, error) {
+		time.Sleep(time.Microsecond)
+		next, err := stored(ctx, b)
+		if !next.IsZero() && next.Before(time.Now()) {
+			next = time.Now()
 		}
+		return next, err
 	}
+}
+
+func TestAlarmReportedAsNowRuns(t *testing.T) {
 	withAlarms(t, func(w *world, all []*replica, a *agenda) {
 		w.must(a.set(all[0], "ann", time.Second, 10*time.Second)) // awake, and then asleep
 		time.Sleep(11 * time.Second)
 		a.expect(w, "ann", 2, promptly)
+	}, reportNow)
+}
+
+func TestAlarmReportedAsNowBacksOff(t *testing.T) {
+	withAlarms(t, func(w *world, all []*replica, a *agenda) {
+		var calls atomic.Int32
+		a.before = func(*book) error {
+			calls.Add(1)
+			return errors.New("the mail server is down")
+		}
+		w.must(a.set(all[0], "ann", time.Second))
+		for range 100 {
+			time.Sleep(100 * time.Millisecond)
+			all[0].expect("ann", 200)
+		}
+		time.Sleep(time.Minute) // asleep
+		// The pauses double from 1 s, up to 8 s after a request.
+		if n := calls.Load(); n != 11 {
+			w.Errorf("Alarm was called %d times in 70 s, want 11", n)
+		}
 	}, reportNow)
 }
 

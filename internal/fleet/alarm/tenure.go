@@ -65,6 +65,7 @@ type Tenure struct {
 	own     hint          // its time is never while the tenure has none
 	written uint64        // attempts to write a hint
 	due     instant       // what NextAlarm returned last
+	dueNow  bool          // see reading.isNow
 	failing bool          // what the hint should say about the jobs
 	tidyAt  instant       // when to remove outdated hints
 }
@@ -113,15 +114,23 @@ func (t *Tenure) serialize(ctx context.Context, call func() error) error {
 	return call()
 }
 
-func (t *Tenure) next(ctx context.Context) (instant, error) {
+// A reading is what NextAlarm has reported.
+type reading struct {
+	at instant
+	// isDue is exact. Because at is rounded up, the result of time.Now() would never be due by it.
+	isDue bool
+	// isNow means that the time lies within the call, so its change is no sign of different work.
+	isNow bool
+}
+
+func (t *Tenure) next(ctx context.Context) (reading, error) {
 	var next time.Time
+	began := time.Now()
 	if err := task.Guard("NextAlarm", func() (err error) { next, err = t.calls.Next(context.WithValue(ctx, tenureKey{}, t)); return err }); err != nil {
-		return never, fmt.Errorf("NextAlarm: %w", err)
+		return reading{}, fmt.Errorf("NextAlarm: %w", err)
 	}
-	if !next.IsZero() && !next.After(time.Now()) {
-		return min(instantOf(next), now()), nil // rounded up, the result of time.Now() would never be due
-	}
-	return instantOf(next), nil
+	isDue := !next.IsZero() && !next.Round(0).After(time.Now()) // by the wall clock
+	return reading{at: instantOf(next), isDue: isDue, isNow: isDue && !next.Before(began)}, nil
 }
 
 // round reads the schedule, sets the timer, and commits a hint if the time is earlier than
@@ -130,10 +139,11 @@ func (t *Tenure) round(ctx context.Context, exact bool) error {
 	number := t.started.Add(1)
 	next, err := t.next(ctx)
 	if err == nil {
-		t.due = next
+		t.due = next.at
+		t.dueNow = next.isNow
 		t.failing = t.jobFails.Load() && t.jobsKeepFailing()
-		if t.s.Hints && (next < t.own.at || exact && (next > t.own.at || t.misstatesJobs())) {
-			err = t.replaceHint(ctx, next)
+		if t.s.Hints && (next.at < t.own.at || exact && (next.at > t.own.at || t.misstatesJobs())) {
+			err = t.replaceHint(ctx, next.at)
 		}
 	}
 	if err == nil {
@@ -174,7 +184,7 @@ func (t *Tenure) withEntry(change func(*entry)) {
 // shortens it after a request.
 func (t *Tenure) setTimer() {
 	t.withEntry(func(e *entry) {
-		if e.due != t.due && e.cancel == nil && e.failures+e.repeats > 0 {
+		if e.due != t.due && !t.dueNow && e.cancel == nil && e.failures+e.repeats > 0 {
 			t.s.recovered(e)
 		}
 		if t.requested.Swap(false) {
@@ -232,15 +242,15 @@ func (t *Tenure) correct(ctx context.Context, sleeps bool) error {
 func (t *Tenure) ring(ctx context.Context, retry bool, beginTrial func() error) (more bool, err error) {
 	last := never
 	for began := (time.Time{}); ; {
-		var next instant
+		var next reading
 		if err := t.serialize(ctx, func() (err error) { next, err = t.next(ctx); return err }); err != nil {
 			return false, err
 		}
 		switch {
-		case next == last && next != never:
+		case next.at == last && next.at != never:
 			return true, errStillDue
-		case next > now() || time.Since(began) > ringSlice && last != never:
-			return next <= now(), t.correct(ctx, false)
+		case !next.isDue || time.Since(began) > ringSlice && last != never:
+			return next.isDue, t.correct(ctx, false)
 		case began.IsZero():
 			if err := beginTrial(); err != nil {
 				return false, err
@@ -248,12 +258,12 @@ func (t *Tenure) ring(ctx context.Context, retry bool, beginTrial func() error) 
 			began = time.Now()
 			continue // the trial may have waited
 		case !retry:
-			t.s.Metrics.Delay.Observe(min(time.Since(time.UnixMilli(int64(next))), maxDelay))
+			t.s.Metrics.Delay.Observe(min(max(time.Since(time.UnixMilli(int64(next.at))), 0), maxDelay))
 		}
 		if err := t.call(context.WithValue(ctx, tenureKey{}, t), "Alarm", t.s.Timeout, &t.s.Metrics.Time, t.calls.Alarm); err != nil {
 			return false, fmt.Errorf("the tenant's Alarm failed: %w", err)
 		}
-		last = next
+		last = next.at
 	}
 }
 
