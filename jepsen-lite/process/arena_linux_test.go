@@ -113,7 +113,7 @@ func TestValid(t *testing.T) {
 	case check.Unknown:
 		longtest.Missed(t, "the verdict is unknown: %q", j.Reasons)
 	}
-	nothingFor := []string{check.Served.Name, check.Overdue.Name, "alarms"} // its replicas serve no tenants, and more than restarts strikes its nodes
+	nothingFor := []string{check.Served.Name, check.Overdue.Name, "alarms", "work"} // its replicas serve no tenants and are no workers, and more than restarts strikes its nodes
 	for _, f := range j.Findings {
 		if f.Verdict == check.Skipped && !slices.Contains(nothingFor, f.Checker) {
 			t.Errorf("%s was skipped: %s", f.Checker, f.Reason)
