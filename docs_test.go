@@ -139,11 +139,11 @@ func TestTestsThatTheDocumentsName(t *testing.T) {
 func TestRecipesWereTried(t *testing.T) {
 	_, text, _ := strings.Cut(read(t, "docs/operations/troubleshooting.md"), "\n## Recovery\n")
 	text, _, _ = strings.Cut(text, "\n## ")
-	_, mistakes, found := strings.Cut(read(t, "docs/reference/nodes.md"), "\n## Mistakes with fixed voters\n")
+	_, mistakes, found := strings.Cut(read(t, "docs/reference/limits.md"), "## Mistakes with fixed voters\n")
 	if !found {
-		t.Fatal("nodes.md has no recipes")
+		t.Fatal("the manual has no recipes for fixed voters")
 	}
-	mistakes, _, _ = strings.Cut(mistakes, "\n## ")
+	mistakes, _, _ = strings.Cut(mistakes, "\n#")
 	text += mistakes
 	text = strings.ReplaceAll(text, "| Incident | Procedure |\n| --- | --- |\n", "")
 	recipes := regexp.MustCompile(`(?m)^\| (.*) \| (.*) \|$`).FindAllStringSubmatch(text, -1)

@@ -118,7 +118,7 @@ func serveCounters(ctx context.Context, replica string, listener net.Listener, n
 	return errors.Join(err, f.Drain(ctx), server.Shutdown(ctx), f.Close())
 }
 
-// A fleet of counters on a separate lease cluster, as in docs/guides/standalone.md.
+// A fleet of counters on a separate lease cluster, as in docs/operations/standalone.md.
 func Example_standalone() {
 	replica, addr, nodes := os.Args[1], os.Args[2], strings.Split(os.Args[3], ",")
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)

@@ -25,7 +25,7 @@ func TestTutorial(t *testing.T) {
 	if _, err := exec.LookPath("curl"); err != nil {
 		t.Skip("curl is not installed")
 	}
-	page := read(t, "docs/tutorial.md")
+	page := read(t, "docs/guides/app.md")
 	for _, port := range []string{"7501", "7502", "7503", "7504", "8001", "8002", "8003", "8004"} {
 		page = strings.ReplaceAll(page, "127.0.0.1:"+port, freeport.For(t))
 	}

@@ -83,7 +83,7 @@ func (r *replica) startAttempt(alarmCtx context.Context, d *database, a attempt)
 	return err
 }
 
-// runAttempt follows the rules in docs/design/jobs.md. proceed is false if the start could
+// runAttempt follows the rules in app/README.md. proceed is false if the start could
 // not be stored, so that a full disk or a failing store causes no busy loop.
 func (r *replica) runAttempt(ctx context.Context, d *database, a attempt) (proceed bool, err error) {
 	var arg []byte

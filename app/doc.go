@@ -11,6 +11,6 @@
 // such as modernc.org/sqlite, github.com/mattn/go-sqlite3 or github.com/ncruces/go-sqlite3.
 //
 // It needs Linux, or macOS for development.
-// docs/guides/app.md is the guide, and docs/design/jobs.md defines the
+// docs/guides/app.md is the guide, and app/README.md defines the
 // stored format.
 package app

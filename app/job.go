@@ -62,7 +62,7 @@ func NewJob[In any](a *App, name string, timeout time.Duration, run func(context
 //
 // Pass a delay as time.Now().Add(d), which is corrected if the replica's clock differs from the others'.
 // For 5 minutes after the clock of a lone replica has stepped forward, a job that is scheduled for
-// the next 5 minutes can start early; see docs/design/clocks.md.
+// the next 5 minutes can start early; see internal/fleet/clocks/README.md.
 //
 // The key is UTF-8 of at most 1,024 bytes, and in is stored as at most 1 MiB of JSON.
 // Otherwise the error matches [tenure.ErrInvalid].

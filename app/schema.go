@@ -16,7 +16,7 @@ import (
 	"example.com/tenure"
 )
 
-// jobFormat is the version of jobSchema and of its rules: see docs/design/jobs.md.
+// jobFormat is the version of jobSchema and of its rules: see app/README.md.
 const jobFormat = 1
 
 const jobSchema = `CREATE VIEW _tenure_version AS SELECT 1 AS jobs;

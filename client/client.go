@@ -5,7 +5,7 @@
 //	c, err := client.Dial(client.Config{Addrs: []string{"10.0.0.1:7400", "10.0.0.2:7400"}})
 //	h, err := holder.New(holder.Config{Store: c, Replica: "replica-7"})
 //
-// docs/guides/standalone.md is the guide.
+// docs/operations/standalone.md is the guide.
 package client
 
 import (

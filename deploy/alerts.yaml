@@ -35,7 +35,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "No replica reaches a leader, so leases cannot be granted or renewed"
-          todo: "'tenure status' gives the command that creates or recovers the cluster. See docs/guides/scaling.md."
+          todo: "'tenure status' gives the command that creates or recovers the cluster. See docs/operations/deployment.md."
       - alert: TenureTwoClusters
         expr: tenure_seats_rival == 1
         labels: {severity: critical}
@@ -119,7 +119,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value | humanizePercentage }} of the key quota is used"
-          todo: "Run 'tenure prune' or raise --max-keys. See docs/operations/quota.md."
+          todo: "Run 'tenure prune' or raise --max-keys. See docs/reference/limits.md."
       - alert: TenureLeaseNearlyLost
         expr: min_over_time(tenure_holder_least_ttl_left_ratio[5m]) < 0.2 or increase(tenure_holder_lost_total[5m]) > 0
         labels: {severity: warning}
@@ -197,7 +197,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} fails {{ $value | humanizePercentage }} of its attempts to forward"
-          todo: "Its log has the cause under 'cannot forward a request'. See docs/guides/forwarding.md."
+          todo: "Its log has the cause under 'cannot forward a request'. See docs/guides/service.md."
       - alert: TenureFleetFull
         expr: sum by (job, fleet) (rate(tenure_fleet_refusals_total{reason="full"}[5m])) > 0
         for: 1m

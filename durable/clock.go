@@ -9,7 +9,7 @@ import (
 	"example.com/tenure/internal/fleet/clocks"
 )
 
-// This file keeps one wrong wall clock from destroying data; see docs/design/clocks.md.
+// This file keeps one wrong wall clock from destroying data; see internal/fleet/clocks/README.md.
 
 // A sighting is a time that another clock has shown.
 type sighting struct {

@@ -53,7 +53,7 @@
 //
 //   - [ErrBroken]: open the key with a new lease. A fleet does that for you.
 //   - [ErrSealed]: open the key with a new lease. If that fails too, see "A seal above the
-//     lease's epoch" in docs/design/storage-fencing.md.
+//     lease's epoch" in durable/README.md.
 //   - [ErrForgotten]: if the forget was intended, call Erase or set [Options.DropForgotten].
 //   - [ErrDamaged]: restore the key with 'tenure data restore'.
 //   - [ErrWrongStore]: check the location and the volume. A fleet cannot be renamed, because its
@@ -70,6 +70,6 @@
 // default_query_exec_mode=exec (pgx) or binary_parameters=yes (lib/pq) to its connection string.
 // Without that, calls fail but damage nothing.
 //
-// docs/guides/durable-storage.md has each backend's requirements, and
-// docs/design/storage-fencing.md describes the protocol and the formats.
+// docs/operations/stores.md has each backend's requirements, and
+// durable/README.md describes the protocol and the formats.
 package durable

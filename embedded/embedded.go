@@ -22,7 +22,7 @@
 //		child := embedded.Main(config) // the first line
 //		r, err := child.Open(ctx)
 //
-// A cobra program or a test calls [MainWith] instead. docs/guides/embedding.md is the guide.
+// A cobra program or a test calls [MainWith] instead. docs/guides/locks.md is the guide.
 package embedded
 
 import (

@@ -18,7 +18,7 @@
 // tenant, [Register] makes one callable from any replica, and [Fleet.Route] supports
 // transports other than HTTP. Package app adds a SQLite database for each tenant.
 //
-// docs/guides/existing-service.md has two complete programs, and docs/guides/fleet.md describes
+// docs/guides/service.md has two complete programs, and docs/guides/service.md describes
 // the behavior of every fleet. Call [Join] yourself only if package service does not fit. The
 // fleet then inherits no setting from its node, not even with package embedded, and the
 // program must follow the sections Forwarding and Graceful shutdown below.
@@ -127,14 +127,14 @@
 //   - Set Config.AlarmTimeout if a call can hang.
 //   - Call [RebuildAlarms], or run 'tenure data wake', in the cases that it lists.
 //
-// docs/reference/services.md lists the failures of alarms.
+// docs/reference/limits.md lists the failures of alarms.
 //
 // # Forwarding
 //
 // Set Config.Addr, and serve through [Fleet.Listener]. After a crash, another process can get
 // the owner's address, and the listener verifies the owner before a request is sent. Omit it
 // only if an HTTP proxy sits between the replicas. The weaker checks in
-// docs/design/forwarding.md then apply. [Join] logs a warning for an address that cannot work
+// internal/fleet/httpproxy/README.md then apply. [Join] logs a warning for an address that cannot work
 // across hosts, such as ":8080". Keep a new replica unready until [Fleet.CheckForwarding] first
 // returns nil.
 //

@@ -17,7 +17,7 @@
 //
 // # Requirements
 //
-// The storage that the leases protect must be fenced (docs/design/storage-fencing.md).
+// The storage that the leases protect must be fenced (durable/README.md).
 // A write that the process sent before it crashed can arrive after its successor has
 // started. Waiting for a TTL usually hides that race, and an early release does not.
 //

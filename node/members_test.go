@@ -76,7 +76,7 @@ func TestMembersAreNotConfirmedByAnotherLeadership(t *testing.T) {
 func moves(t *testing.T) {
 	t.Helper()
 	if underRace {
-		t.Skip("Raft itself has a data race here, a harmless one: docs/design/raft.md")
+		t.Skip("Raft itself has a data race here, a harmless one: node/internal/consensus/README.md")
 	}
 }
 

@@ -54,7 +54,7 @@ type Options struct {
 	Peers []node.Peer
 	// Seeds replaces Peers in a fleet that scales: the replicas then choose their voters. It has
 	// the HOST:PORT of some replicas' nodes, such as one DNS name for all. ID, HTTP and the
-	// node's addresses then have defaults that suit a container; see docs/guides/scaling.md.
+	// node's addresses then have defaults that suit a container; see docs/operations/deployment.md.
 	Seeds []string
 	// Voters is the number of voters with Seeds, 3 or 5. The default is 3.
 	Voters int
@@ -62,7 +62,7 @@ type Options struct {
 	Domain string
 	// AutoRecover lets the replicas create their cluster, and replace one that has lost its majority,
 	// without an operator. It needs Seeds. A replica then stops serving while it cannot read the
-	// store for 25 s; see docs/guides/scaling.md.
+	// store for 25 s; see docs/operations/deployment.md.
 	AutoRecover bool
 	// NodeAdvertise is the address at which other replicas reach the node, with Seeds. The
 	// default is NodeListen, with this host's IP address if that names no single interface.

@@ -8,7 +8,7 @@
 //
 // A replica has a node, TLS, forwarding, probes, metrics, a graceful shutdown, and a durable
 // store unless [Options.NoStore] is set. An existing program keeps its own flags, signals,
-// router and logger; see docs/guides/existing-service.md. A new one can get its options from
+// router and logger; see docs/guides/service.md. A new one can get its options from
 // [Parse]. For only a lock or a leader, use package embedded.
 //
 // Instead of seeds, [Options.Peers] can name fixed voters, and [Options.Cluster] standalone nodes.

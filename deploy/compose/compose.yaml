@@ -1,4 +1,4 @@
-# examples/counter as a fleet of any size on one host. docs/guides/scaling.md has the commands.
+# examples/counter as a fleet of any size on one host. docs/operations/deployment.md has the commands.
 name: counter
 services:
   counter:

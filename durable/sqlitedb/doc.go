@@ -13,7 +13,7 @@
 // [durable.Log]. The local file is only a cache, so use PRAGMA synchronous=OFF.
 //
 // Everything except [Export] needs Linux, or macOS for development. Package app does the setup
-// for you. docs/design/sqlite.md describes the protocol and the format.
+// for you. durable/sqlitedb/README.md describes the protocol and the format.
 //
 // # Rules
 //

@@ -17,7 +17,7 @@ const (
 	userVersionOffset   = 60
 )
 
-// Columns of sqlite_schema, and of _tenure_jobs in docs/design/jobs.md.
+// Columns of sqlite_schema, and of _tenure_jobs in app/README.md.
 const (
 	schemaName, schemaRoot = 1, 3
 	jobName, jobDue        = 1, 4

@@ -64,7 +64,7 @@ type hostCall struct {
 	orders
 }
 
-// serveCall is the handler of TENURE_HOST_SOCKET. docs/reference/host-calls.md describes it.
+// serveCall is the handler of TENURE_HOST_SOCKET. docs/guides/host.md describes it.
 func (h *host) serveCall(w http.ResponseWriter, r *http.Request) {
 	select {
 	case <-h.joined:

@@ -1,6 +1,6 @@
 // Package host implements 'tenure host': a replica of an on-demand fleet whose tenants
 // are served by another process, the application, over HTTP on a Unix socket.
-// docs/guides/host.md documents the protocol, and docs/design/host.md the rules.
+// docs/guides/host.md documents the protocol, and internal/host/README.md the rules.
 package host
 
 import (

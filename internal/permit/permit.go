@@ -1,6 +1,6 @@
 // Package permit limits the gates of a fleet that recovers automatically. A cut-off replica cannot
 // know whether its cluster has been replaced, so its gates are open only for a limited time after
-// it has read the store's record of the cluster. docs/design/auto-recovery.md has the argument.
+// it has read the store's record of the cluster. internal/permit/README.md has the argument.
 package permit
 
 import (

@@ -6,5 +6,5 @@
 //
 // A change of many tenants is a run, a [RestoreRun] or an [EditRun]. It records each change in the
 // store's journal before it makes it, so that a later process can continue or undo the run.
-// docs/design/recovery.md has the argument.
+// internal/repair/README.md has the argument.
 package repair

@@ -14,7 +14,7 @@ import (
 )
 
 // A runHeader says what a run does. A run is one restore, undo or edit of many tenants, over
-// all the commands that continue it. docs/design/recovery.md describes what it records.
+// all the commands that continue it. internal/repair/README.md describes what it records.
 type runHeader struct {
 	ID        string    `json:"-"`
 	Number    int       `json:"number"` // orders the runs without a clock

@@ -6,7 +6,7 @@
 // choose who asks: the leader makes every change, as it does for an operator.
 //
 // seatplan.go, memberplan.go, recoverplan.go and recordplan.go have the decisions, as pure functions.
-// docs/design/seats.md has the argument.
+// internal/seats/README.md has the argument.
 package seats
 
 import (

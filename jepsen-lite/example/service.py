@@ -52,7 +52,7 @@ class Tenure:
 
 
 class FileStore:
-    """Has a copy of each key for each epoch, and follows docs/design/storage-fencing.md."""
+    """Has a copy of each key for each epoch, and follows durable/README.md."""
 
     def __init__(self, root: Path, fenced: bool) -> None:
         self.root = root

@@ -1,4 +1,4 @@
-// The calls to the host: see docs/reference/host-calls.md.
+// The calls to the host: see docs/guides/host.md.
 import { Agent, request, type IncomingMessage } from "node:http";
 import { text } from "node:stream/consumers";
 import type { Cell, Host } from "./cell.js";

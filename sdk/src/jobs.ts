@@ -1,4 +1,4 @@
-// This file follows the rules in docs/design/jobs.md. All times are Unix milliseconds.
+// This file follows the rules in app/README.md. All times are Unix milliseconds.
 import type { Database, Tx } from "./database.js";
 import { encode, InvalidError, messageOf } from "./errors.js";
 

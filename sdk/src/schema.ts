@@ -1,4 +1,4 @@
-// The stored format and its rules are those of package app: see docs/design/jobs.md.
+// The stored format and its rules are those of package app: see app/README.md.
 import type { Database } from "better-sqlite3";
 import { messageOf } from "./errors.js";
 import { digest, matches } from "./script.js";

@@ -212,7 +212,7 @@ it("runs the jobs of the golden database of package app", async (t) => {
     );
   }
   const { app, inside } = await start(t, Mail);
-  const documented = /```sql\n(.*?)\n```/s.exec(readFileSync(`${repository}/docs/design/jobs.md`, "utf8"))?.[1];
+  const documented = /```sql\n(.*?)\n```/s.exec(readFileSync(`${repository}/app/README.md`, "utf8"))?.[1];
   assert.equal(
     stored(app, "SELECT sql || ';' FROM sqlite_schema WHERE name GLOB '_tenure_[jv]*'").join("\n"),
     documented,

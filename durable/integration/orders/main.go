@@ -5,7 +5,7 @@
 //	GET /ACCOUNT         returns the items, one per line
 //
 // Create the tables of schema.sql first. replica.go has the code that Tenure adds, and
-// docs/guides/existing-service.md explains it.
+// docs/guides/service.md explains it.
 package main
 
 import (

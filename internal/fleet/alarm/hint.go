@@ -2,7 +2,7 @@
 //
 // The schedule is part of a tenant's own data. The cluster holds only hints of when to
 // wake the tenant, so an early or duplicate hint is harmless and a missing one is not.
-// docs/design/alarms.md has the rules.
+// internal/fleet/alarm/README.md has the rules.
 package alarm
 
 import (

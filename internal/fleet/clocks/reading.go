@@ -1,5 +1,5 @@
 // Package clocks compares the wall clocks of a fleet's replicas, so that no irreversible step
-// rests on one of them. docs/design/clocks.md has the rules.
+// rests on one of them. internal/fleet/clocks/README.md has the rules.
 package clocks
 
 import (

@@ -36,7 +36,7 @@ func TestOtherKeysAreNotOfAFleet(t *testing.T) {
 }
 
 func TestEveryKindIsDocumented(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/design/fleet-protocol.md")
+	page, err := os.ReadFile("../../../internal/fleet/README.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -46,7 +46,7 @@ func TestEveryKindIsDocumented(t *testing.T) {
 			want = "`" + string(kind) + "`"
 		}
 		if !strings.Contains(string(page), want) {
-			t.Errorf("fleet-protocol.md lacks %s", want)
+			t.Errorf("internal/fleet/README.md lacks %s", want)
 		}
 	}
 }

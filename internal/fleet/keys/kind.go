@@ -2,7 +2,7 @@
 // so a key states its content in its name: FLEET/KIND/REST.
 //
 // To add a kind, add a constant and its row in the table below, a method of [Fleet]
-// that formats it, and a row in docs/design/fleet-protocol.md. The key quota, prune
+// that formats it, and a row in internal/fleet/README.md. The key quota, prune
 // and the ownership history then treat it as its row says.
 package keys
 

@@ -7,7 +7,7 @@ package lifecycle
 // A Phase is where a tenant is in its lifecycle on this replica.
 type Phase uint8
 
-// The phases of a tenant. docs/design/fleet-protocol.md has the diagram.
+// The phases of a tenant. internal/fleet/README.md has the diagram.
 const (
 	Absent    Phase = iota // the replica neither has the tenant nor tries to get it
 	Reserving              // waiting for Exists, admission or a slot

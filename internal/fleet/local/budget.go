@@ -11,7 +11,7 @@ import (
 	"example.com/tenure/internal/memory"
 )
 
-// These are shares of the tightest resource; see docs/design/on-demand.md.
+// These are shares of the tightest resource; see internal/fleet/local/README.md.
 const (
 	trimAbove    = 0.50
 	cacheBelow   = 0.60 // up to here, the limit on caches recovers from a reduction

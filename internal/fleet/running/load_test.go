@@ -212,7 +212,7 @@ func TestLoadCausesNoElectionOrFence(t *testing.T) {
 }
 
 // AutoRunning does not slow cheap requests down, because most of their cost arises before the
-// limit. For a thousand of them that wait and then saturate the CPU, docs/operations/capacity.md
+// limit. For a thousand of them that wait and then saturate the CPU, docs/operations/monitoring.md
 // allows an occasional election, but no fence. About one run in four has an election, so this test
 // fails if six runs in a row have one.
 func TestLoadOfCheapRequestsCausesNoFence(t *testing.T) {

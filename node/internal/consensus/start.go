@@ -17,7 +17,7 @@ import (
 	"example.com/tenure/node/internal/storage"
 )
 
-// raftConfig returns the settings of hashicorp/raft, which docs/design/raft.md explains.
+// raftConfig returns the settings of hashicorp/raft, which node/internal/consensus/README.md explains.
 func (rf *Raft) raftConfig() *raft.Config {
 	c := raft.DefaultConfig()
 	c.LocalID = rf.self.Get().ServerID()

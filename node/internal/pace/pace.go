@@ -1,5 +1,5 @@
 // Package pace derives a node's timeouts from measured disk and network delays. It reads no
-// clock and does no I/O. docs/design/raft.md explains the rules.
+// clock and does no I/O. node/internal/consensus/README.md explains the rules.
 package pace
 
 import (

@@ -180,7 +180,7 @@ const outdated = "a snapshot is older than what it should replace"
 //     leave, or that a snapshot opens which is older than what was applied.
 //
 // What can come from no leader is refused as well, although it would not panic.
-// docs/design/raft.md lists its other panics. Only a second leader of one term can
+// node/internal/consensus/README.md lists its other panics. Only a second leader of one term can
 // provoke one of them.
 // What panics in decoding a message the codec returns as an error, and it
 // allocates only as bytes come; their number is not bounded, since a peer that

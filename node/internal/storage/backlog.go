@@ -15,7 +15,7 @@ import (
 // Raft writes its own log before it sends, so a commit would wait for two disks in sequence.
 // Returning early is safe because a leader with other voters needs a follower's response to
 // commit. The transport delays each response until the leader's disk has the same entries (see
-// [Guarded.AwaitStored]). docs/design/raft.md has the argument and the exceptions.
+// [Guarded.AwaitStored]). node/internal/consensus/README.md has the argument and the exceptions.
 type backlog struct {
 	log guardedLog
 

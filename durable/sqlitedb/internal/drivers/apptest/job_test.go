@@ -46,7 +46,7 @@ func TestFormat1Runs(t *testing.T) {
 func TestNewDatabasesHaveTheDocumentedFormat(t *testing.T) {
 	test(t, func(r *rig) {
 		const schema = `SELECT group_concat(sql || ';', char(10)) || char(10) FROM sqlite_schema WHERE name GLOB '_tenure_[jv]*'`
-		page, err := os.ReadFile(root + "docs/design/jobs.md")
+		page, err := os.ReadFile(root + "app/README.md")
 		r.ok(err)
 		documented := string(regexp.MustCompile("(?s)```sql\n(.*?)```").FindSubmatch(page)[1])
 		r.start()

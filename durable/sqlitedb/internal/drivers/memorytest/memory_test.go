@@ -218,7 +218,7 @@ func TestStaysWithinItsMemory(t *testing.T) {
 	}
 }
 
-// TestCostOfATenant measures the figures in docs/operations/capacity.md.
+// TestCostOfATenant measures the figures in docs/operations/monitoring.md.
 func TestCostOfATenant(t *testing.T) {
 	for name, c := range map[string]struct{ tenants, rows int }{"large": {150, 2048}, "small": {1000, 1}} {
 		dir, addrs := t.TempDir(), freeAddrs(t)
