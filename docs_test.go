@@ -137,15 +137,13 @@ func TestTestsThatTheDocumentsName(t *testing.T) {
 
 // Each recovery procedure names the test or script that exercises it, in a comment.
 func TestRecipesWereTried(t *testing.T) {
-	_, text, _ := strings.Cut(read(t, "docs/operations/troubleshooting.md"), "\n## Recovery\n")
-	text, _, _ = strings.Cut(text, "\n## ")
-	_, mistakes, found := strings.Cut(read(t, "docs/reference/limits.md"), "## Mistakes with fixed voters\n")
-	if !found {
-		t.Fatal("the manual has no recipes for fixed voters")
+	table := regexp.MustCompile(`(?m)^\| Incident \| Procedure \|\n\| --- \| --- \|\n((?:\|.*\n)+)`)
+	var text string
+	for _, page := range documents(t) {
+		for _, m := range table.FindAllStringSubmatch(page, -1) {
+			text += m[1]
+		}
 	}
-	mistakes, _, _ = strings.Cut(mistakes, "\n#")
-	text += mistakes
-	text = strings.ReplaceAll(text, "| Incident | Procedure |\n| --- | --- |\n", "")
 	recipes := regexp.MustCompile(`(?m)^\| (.*) \| (.*) \|$`).FindAllStringSubmatch(text, -1)
 	if len(recipes) < 10 {
 		t.Fatalf("%d recipes", len(recipes))
