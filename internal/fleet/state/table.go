@@ -103,8 +103,9 @@ func (t *Table) follow(old *Table) {
 		}
 	}
 	for n := range old.tenants.all() {
-		if n.Epoch == 0 {
-			t.Tenant(n.Name) // the planner has listed it
+		// The planner may have listed it, and a recovered cluster can lack its record.
+		if n.Epoch == 0 || !t.OnDemand {
+			t.Tenant(n.Name)
 		}
 	}
 }
