@@ -171,7 +171,7 @@ groups:
           todo: "'tenure fleet {{ $labels.fleet }}' shows the errors of each replica and of the busiest tenants."
       - alert: TenureFleetTenantsUnserved
         expr: max by (job, fleet) (tenure_fleet_tenants_unserved) > 0
-        for: 2m
+        for: 1m
         labels: {severity: critical}
         annotations:
           summary: "No replica serves {{ $value }} tenants of {{ $labels.fleet }}"

@@ -94,7 +94,7 @@ tests:
         eval_time: 1m
         exp_samples: []
       - expr: count(ALERTS{alertname="TenureFleetTenantsUnserved",alertstate="firing"})
-        eval_time: 6m
+        eval_time: 4m
         exp_samples: [{labels: '{}', value: 1}]
   - name: tenants move
     interval: 1m
