@@ -79,8 +79,9 @@ type Config[T any] struct {
 	// closes, or after the last request when the tenant must close. Close and the release
 	// wait for Run, so in a planned move it returns before the next owner's Run starts.
 	//
-	// Run must return within Patience of the cancellation; Grace does not apply. Otherwise
-	// the gate closes, the lease expires, and the next owner starts regardless. That also
+	// After the cancellation, the replica keeps the lease for a minute, or for Grace plus
+	// Patience if that is longer, and the tenant serves no request. If Run has not returned by
+	// then, the gate closes, the lease expires, and the next owner starts regardless. That also
 	// happens to a paused process, so fence the work's writes with the lease's epoch.
 	//
 	// Use t directly. A closing tenant refuses its Run's calls of [Fleet.Do], and Run cannot delete it.
@@ -119,6 +120,7 @@ type Config[T any] struct {
 	// Ping, if set, reports whether this replica reaches the store that all replicas share.
 	// It runs every 2 s, and ctx is cancelled after 5 s. If no call has succeeded for 5 s
 	// while those of another replica do, this replica hands its tenants on until one succeeds.
+	// A cancelled Run then gets only Patience to return. A worker can ping its broker.
 	// Package service also fails it while the replica's own disk has failed.
 	Ping func(ctx context.Context) error
 
@@ -139,15 +141,16 @@ type Config[T any] struct {
 	// within about twice Patience. 0 is no limit.
 	AlarmTimeout time.Duration
 
-	// Patience is how long a request waits for its tenant, and how long Close may take,
-	// or Run to stop. Running requests get 80% of it to finish before a close. Streams get
+	// Patience is how long a request waits for its tenant, and how long Close may take.
+	// Running requests get 80% of it to finish before a close. Streams get
 	// that time only while the tenant can still be served. 0 is DefaultPatience.
 	Patience time.Duration
 	// Grace is how long a drain or a move waits for a tenant's running requests, streams and
 	// jobs, if they need more than their share of Patience. The tenant serves new requests
 	// meanwhile, and starts alarms and jobs during the first half. A stream that never ends
 	// uses all of it. It does not apply to a deletion, a reopening, hung work, or a lost lease
-	// or store. Give all replicas the same value.
+	// or store. It also extends the time that a cancelled Run gets, for any close. Give all
+	// replicas the same value.
 	Grace time.Duration
 	// SocketIdle is how long after its last call of [BeforeSend] a WebSocket counts as idle. A
 	// tenant moves as soon as only idle WebSockets remain, and their clients must reconnect.

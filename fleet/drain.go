@@ -14,8 +14,8 @@ import (
 // one for 100 ms, but at most 1 s. Cancelling ctx ends this wait without an error.
 //
 // Tenants that no replica can take are closed and released. So are the remaining ones
-// if none has moved for longer than a Warm and Config.Grace may take. For a tenant whose Open, Close or
-// request hangs, Drain waits until its lease has expired. If ctx is cancelled, Drain
+// if none has moved for longer than a Warm and Config.Grace may take. For a tenant whose Open, Run, Close
+// or request hangs, Drain waits until its lease has expired. If ctx is cancelled, Drain
 // returns its error and leaves the remaining tenants to Close.
 //
 // An [OnDemand] tenant that has been idle for a minute is closed instead of moved.

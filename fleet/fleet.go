@@ -170,8 +170,9 @@ func (f *Fleet[T]) startServing(ctx context.Context) error {
 // remaining tenants. Call [Fleet.Drain] first to hand them over without a gap.
 //
 // Close waits for a few times Patience, and longer only while tenants still get their
-// turn to close. Its error names every tenant whose Close failed or did not finish, and
-// wraps the causes. It does not repeat the failures that Drain has returned.
+// turn to close, or a cancelled Config.Run has time left. Its error names every tenant whose
+// Close failed or did not finish, and wraps the causes. It does not repeat the failures that
+// Drain has returned.
 func (f *Fleet[T]) Close() error {
 	defer f.unembed()
 	f.leave()

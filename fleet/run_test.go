@@ -238,7 +238,11 @@ func TestRunThatIgnoresItsContextLosesTheLeaseByExpiry(t *testing.T) {
 			w.mu.Unlock()
 			stopped := make(chan error, 1)
 			go func() { stopped <- stop(from) }()
-			time.Sleep(fleet.DefaultPatience + holder.DefaultTTL/2)
+			time.Sleep(time.Minute - time.Second)
+			if old.lease.AssertHeld() != nil {
+				w.Errorf("%s: the gate has closed within a minute", name)
+			}
+			time.Sleep(holder.DefaultTTL / 2)
 			if old.lease.AssertHeld() == nil || w.count() != 1 {
 				w.Errorf("%s: the gate is still open, or the lease was released", name)
 			}

@@ -4,6 +4,8 @@ import (
 	"context"
 	"flag"
 	"time"
+
+	"example.com/tenure/fleet"
 )
 
 // afterGrace is the least time that a shutdown needs to hand over and close, once the
@@ -21,6 +23,14 @@ func (r *Replica) allowForGrace() {
 	case o.ShutdownTimeout < needed:
 		r.log.Warn("--shutdown-timeout is too short for --grace, so a shutdown can cut running work off",
 			"shutdown_timeout", o.ShutdownTimeout, "grace", o.Grace, "needed", needed)
+	}
+}
+
+// allowForRun extends the default ShutdownTimeout for a program that has raised Patience,
+// because its Run needs that long to stop.
+func (r *Replica) allowForRun(patience time.Duration) {
+	if r.options.defaultTimeout {
+		r.options.ShutdownTimeout += max(patience-fleet.DefaultPatience, 0)
 	}
 }
 

@@ -90,3 +90,22 @@ func TestShutdownWaitsForAForwardedSocket(t *testing.T) {
 	must(t, conn.Close())
 	must(t, entry.wait())
 }
+
+func TestPatienceOfARunExtendsTheDefaultShutdown(t *testing.T) {
+	for _, c := range []struct {
+		args              []string
+		patience, timeout time.Duration
+	}{
+		{nil, 0, 30 * time.Second},
+		{nil, time.Minute, 85 * time.Second},
+		{[]string{"--shutdown-timeout", "40s"}, time.Minute, 40 * time.Second},
+	} {
+		o, err := resolved(c.args...)
+		must(t, err)
+		r := &Replica{options: o}
+		r.allowForRun(c.patience)
+		if r.options.ShutdownTimeout != c.timeout {
+			t.Errorf("%q with a Patience of %v: the timeout is %v, want %v", c.args, c.patience, r.options.ShutdownTimeout, c.timeout)
+		}
+	}
+}

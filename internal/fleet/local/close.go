@@ -233,8 +233,10 @@ func (s *Tenants[T]) callClose(r *record[T], p *tenancy[T]) {
 	s.mu.Lock()
 	t, sleeps := p.closing.turn, r.Reason == lifecycle.Idle || r.Reason == lifecycle.Evicted || r.Reason == lifecycle.Shutdown
 	s.mu.Unlock()
-	if p.run != nil && !p.run.stop(s.Work.Patience) {
-		s.outlast(r, p, t, "Run", p.run.call)
+	if p.run != nil && !p.run.stop(s.limits.moment) {
+		t.free() // otherwise the batches of other tenants would end one group after the other
+		s.awaitRun(r, p)
+		t = s.awaitCloseTurn()
 	}
 	call := s.Work.Call("Close", func() error {
 		if p.alarm != nil {
@@ -243,7 +245,7 @@ func (s *Tenants[T]) callClose(r *record[T], p *tenancy[T]) {
 		return s.Service.Close(p.value)
 	})
 	if !call.WaitFor(s.Work.Patience) {
-		s.outlast(r, p, t, "Close", call)
+		s.outlast(r, p, t, call)
 	}
 	p.cancel(ErrMoved)
 	s.mu.Lock()
@@ -259,9 +261,18 @@ func (s *Tenants[T]) callClose(r *record[T], p *tenancy[T]) {
 	s.signal(r.name, lifecycle.Closed)
 }
 
-// outlast abandons the lease of a closing tenant whose callback is overdue, and waits for the callback.
-func (s *Tenants[T]) outlast(r *record[T], p *tenancy[T], t *turn, what string, call *task.Call) {
-	s.timedOut(r, p, what)
+// awaitCloseTurn returns a turn to call Close, once it has started.
+func (s *Tenants[T]) awaitCloseTurn() *turn {
+	started := make(chan *turn, 1)
+	s.mu.Lock()
+	s.closing.request(urgent, func(t *turn) { started <- t })
+	s.mu.Unlock()
+	return <-started
+}
+
+// outlast abandons the lease of a tenant whose Close is overdue, and waits for the call.
+func (s *Tenants[T]) outlast(r *record[T], p *tenancy[T], t *turn, call *task.Call) {
+	s.timedOut(r, p, "Close")
 	if !call.WaitFor(s.OpenTimeout) {
 		t.free() // it hangs, and is not merely slow
 		<-call.Returned

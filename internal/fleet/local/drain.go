@@ -173,8 +173,8 @@ var (
 )
 
 // Wait waits after Stop until nothing of the replica runs. It gives up after three times
-// Patience, unless tenants still get their turn to close. The error names each tenant
-// that has not closed cleanly.
+// Patience, unless tenants still get their turn to close or a Run has time left. The error
+// names each tenant that has not closed cleanly.
 func (s *Tenants[T]) Wait() error {
 	done := make(chan struct{})
 	go func() {
@@ -183,7 +183,7 @@ func (s *Tenants[T]) Wait() error {
 	}()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for left := s.limits.stopWait; left > 0 && !isClosed(done); left = s.limits.stopWait - time.Since(s.closing.backlogged) {
+	for left := s.limits.stopWait; left > 0 && !isClosed(done); left = s.limits.stopWait - min(time.Since(s.closing.backlogged), time.Since(s.runsDue)) {
 		s.mu.Unlock()
 		select {
 		case <-done:

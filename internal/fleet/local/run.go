@@ -69,6 +69,25 @@ func (r *run) stop(patience time.Duration) bool {
 	return r.call.WaitFor(patience)
 }
 
+// runStopTime is the least time that a healthy replica gives a cancelled Run.
+const runStopTime = time.Minute
+
+// awaitRun waits for a cancelled Run. The lease is renewed meanwhile, so that no other replica
+// starts the same work, and abandoned only if Run seems to hang.
+func (s *Tenants[T]) awaitRun(r *record[T], p *tenancy[T]) {
+	limit := max(runStopTime, s.Grace+s.Work.Patience)
+	s.mu.Lock()
+	s.runsDue = time.Now().Add(limit)
+	if s.lacksStore() {
+		limit = s.Work.Patience // the work cannot succeed here
+	}
+	s.mu.Unlock()
+	if !p.run.call.WaitFor(limit) {
+		s.timedOut(r, p, "Run")
+		<-p.run.call.Returned
+	}
+}
+
 // A runKey marks the contexts that derive from a tenant's Run, also without its cancellation.
 type runKey struct{ tenant string }
 

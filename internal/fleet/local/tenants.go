@@ -115,6 +115,7 @@ type Tenants[T any] struct {
 	refusals         uint64       // requests that got ErrFull
 	started          bool
 	leftAt           time.Time // when the replica began to leave
+	runsDue          time.Time // by when every cancelled Run has returned or lost its lease
 }
 
 // New returns a replica's tenants. It takes none before Start.
