@@ -20,34 +20,23 @@
 //   - [example.com/tenure/lock] and [example.com/tenure/holder] provide locks and leases.
 //   - [example.com/tenure/node] and [example.com/tenure/client] run and reach the cluster.
 //
+// # A first lock
+//
+// Without seeds, a replica runs alone on loopback, and needs no setup:
+//
+//	r, err := embedded.Open(ctx, embedded.Config{Voters: &embedded.Voters{Name: "reports"}})
+//	defer r.Close()
+//	ctx, unlock, err := r.Locks().Lock(ctx, "report")
+//	defer unlock()
+//
+// examples/lock is that program in full. examples/locktls adds seeds and TLS. With seeds, Lock
+// waits until an operator has created the cluster once with 'tenure init'.
+//
 // # Terms
 //
-//   - A key is what is owned, typically a tenant.
-//   - An owner is one process incarnation of a replica.
-//   - A tenure is one uninterrupted ownership of a key by an owner. Its epoch
-//     is higher than that of every tenure of the key before it, and serves as
-//     the fencing token.
-//   - A grant is what an acquire or a renewal returns. The newest one of a
-//     tenure is named by its grant index, the index of its Raft log entry.
-//   - The fence is the instant, on the holder's own monotonic clock, at which
-//     the holder stops by itself; the margin is how long before the store
-//     would admit anyone else that is.
-//   - The gate is the synchronous check in a holder's write path.
-//   - Durable copies of a key that were written under its forgotten epoch or
-//     an earlier one are dead.
+// docs/concepts.md defines key, owner, tenure, epoch, grant, fence, margin and gate.
 //
-// # Leases
-//
-// The package imports nothing of the module. The state machine is in package
-// fsm, the replicated store in package node, and the holder's side, with the
-// gate, in package holder. Package embedded opens a node and its holder:
-//
-//	r, err := embedded.Open(ctx, embedded.Config{
-//		Voters: &embedded.Voters{Name: "notes", Seeds: []string{"notes-peers:7400"}},
-//		Node:   node.Config{Dir: "/data", TLS: secure},
-//	})
-//	defer r.Close()
-//	lease, err := r.Holder().Acquire(ctx, "tenant-42")
-//	err = lease.Do(ctx, write) // nil: acknowledged, and nobody else owned the key
-//	err = lease.Release(ctx)
+// In this package and in package holder, "the store" is the lease cluster: a [Store] is a node
+// or a client. In the manual and in packages durable and service, the store is instead the
+// database or directory that holds the tenants' data.
 package tenure

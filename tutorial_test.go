@@ -5,6 +5,7 @@ package tenure_test
 import (
 	"context"
 	"fmt"
+	"net"
 	"os"
 	"os/exec"
 	"regexp"
@@ -49,25 +50,77 @@ func TestTutorial(t *testing.T) {
 	}
 }
 
-// TestReadmeStartsAFleet pastes the README's sh block into a shell at once. The block has
-// fixed ports, so it runs on a loopback address of its own.
-func TestReadmeStartsAFleet(t *testing.T) {
+// TestReadme follows the README in one shell: it saves each go block as main.go, and pastes each
+// sh block. The blocks have fixed ports, so they run on a loopback address of their own. The test
+// of examples/failover checks the console block.
+func TestReadme(t *testing.T) {
 	longtest.Require(t)
 	if _, err := exec.LookPath("curl"); err != nil || runtime.GOOS != "linux" {
 		t.Skip("needs curl, and the loopback addresses of Linux")
 	}
+	defaultPort, err := net.Listen("tcp", "127.0.0.1:7400")
+	if err != nil {
+		longtest.Missed(t, "the first program needs its default address: %v", err)
+	}
+	defaultPort.Close()
 	clone, err := os.Getwd()
 	if err != nil {
 		t.Fatal(err)
 	}
-	script := regexp.MustCompile("(?s)```sh\n(.*?)```").FindStringSubmatch(read(t, "README.md"))[1]
-	script = strings.ReplaceAll(script, "127.0.0.1", fmt.Sprintf("127.77.%d.%d", os.Getpid()/250%250, os.Getpid()%250+1))
-	script = strings.Replace(script, "go install", `go install -C "$TENURE"`, 1)
-	const ownGOPATH = "export GOMODCACHE=$(go env GOMODCACHE) GOPATH=$PWD/go GOBIN=\n"
-	output := runScript(t, ownGOPATH+script+"kill $(jobs -p)\nwait", "TENURE="+clone)
-	if !strings.Contains(output, "added\n") || !strings.Contains(output, "3 of 3 held") || strings.Contains(output, "PROBLEM") {
-		t.Error("want an added item, and a status with three seats and without a problem")
+
+	script := readmeShell
+	for _, m := range regexp.MustCompile("(?s)```(\\w*)\n(.*?)```").FindAllStringSubmatch(read(t, "README.md"), -1) {
+		switch language, block := m[1], m[2]; language {
+		case "go":
+			script += "cat >main.go <<'END'\n" + block + "END\n"
+		case "sh":
+			script += readmeStep(block)
+		case "console":
+		default:
+			t.Fatalf("nothing runs this block:\n%s", block)
+		}
 	}
+	script = strings.ReplaceAll(script, "127.0.0.1", fmt.Sprintf("127.77.%d.%d", os.Getpid()/250%250, os.Getpid()%250+1))
+	output := runScript(t, script, "CLONE="+clone)
+	for _, want := range []string{`(?m)^locked with token \d+$`, `added\n`, `(?m)^apples$`, `3 of 3 held`} {
+		if !regexp.MustCompile(want).MatchString(output) {
+			t.Errorf("the output lacks %q", want)
+		}
+	}
+	if strings.Contains(output, "PROBLEM") {
+		t.Error("the fleet's status has a problem")
+	}
+	if !strings.Contains(output, "\nVIOLATION in seed 1") {
+		longtest.Missed(t, "the chaos test was inconclusive")
+	}
+}
+
+// readmeShell starts in the clone, with a temporary home and GOPATH but with Go's usual caches.
+// It copies the standard output to the file ~/output.
+const readmeShell = `export GOMODCACHE=$(go env GOMODCACHE) GOCACHE=$(go env GOCACHE) GOENV=$(go env GOENV)
+export XDG_CONFIG_HOME=${XDG_CONFIG_HOME:-~/.config}
+export HOME=$PWD GOPATH=$PWD/go GOBIN=
+exec > >(tee ~/output)
+stop() {
+	replicas=$(jobs -p)
+	kill $replicas
+	for replica in $replicas; do wait $replica; done
+}
+cd "$CLONE"
+`
+
+// readmeStep adds to a block what the text around it says.
+func readmeStep(block string) string {
+	switch {
+	case strings.Contains(block, "./reports "):
+		const lockers = `$(grep -o '^process [0-9]* locked' ~/output | sort -u | wc -l)`
+		return block + "until [ " + lockers + " = 3 ]; do sleep 1; done\nstop\n"
+	case strings.HasPrefix(block, "jepsen-lite "):
+		return "code=0\n" + strings.TrimSpace(block) + " || code=$?\n[ $code = 1 ] || [ $code = 2 ]\n"
+	case strings.Contains(block, " &\n"):
+		return block + "stop\n"
+	}
+	return block
 }
 
 // runScript runs a Bash script in an empty directory, and returns its output.

@@ -1,7 +1,6 @@
 // Package lock provides distributed locks and leader election on top of a [holder.Holder].
-//
-//	h, err := holder.New(holder.Config{Store: n, Replica: "worker-3"}) // n is a node or a client
-//	locks := lock.New(h)
+// The replicas of packages embedded and service have a method Locks. A program with its own
+// holder calls [New].
 //
 //	ctx, unlock, err := locks.Lock(ctx, "reports/2026-12") // waits in the key's queue
 //	defer unlock()
@@ -18,9 +17,9 @@
 // A process that is only busy keeps its locks, unless its holder has
 // [holder.Config.DisableLifeline].
 //
-// A released lock leaves no record, so one lock per order is fine. On a finalized cluster,
-// a key that already has a record keeps it, and its data stays live. A holder can hold any
-// number of locks. docs/guides/locks.md is the guide.
+// A released lock leaves no record, so one lock per order is fine. A key that already has a
+// record keeps it, and its data stays live. A holder can hold any number of locks.
+// docs/guides/locks.md is the guide.
 package lock
 
 import (

@@ -23,6 +23,14 @@ func TestFailoverLeavesNothingBehind(t *testing.T) {
 	if !want.MatchString(out.String()) {
 		t.Errorf("unexpected output:\n%s", &out)
 	}
+	readme, err := os.ReadFile("../../README.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	number := regexp.MustCompile(`\b\d+`)
+	if !strings.Contains(number.ReplaceAllString(string(readme), "N"), "$ go run ./examples/failover\n"+number.ReplaceAllString(out.String(), "N")) {
+		t.Errorf("the README shows another output than:\n%s", &out)
+	}
 	if left, err := os.ReadDir(temp); err != nil || len(left) > 0 {
 		t.Errorf("left behind: %v, %v", left, err)
 	}
