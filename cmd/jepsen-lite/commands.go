@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -26,18 +27,21 @@ func (s *replicas) commands() []string {
 	return append([]string{s.initCommand, s.upgradeCommand, s.killCommand, s.stopCommand, s.pauseCommand, s.resumeCommand}, s.command...)
 }
 
-func (s *replicas) checkCommands(isWorker bool) error {
+func (s *replicas) checkCommands() error {
 	switch {
 	case (s.pauseCommand == "") != (s.resumeCommand == ""):
 		return errors.New("--pause and --resume must be given together")
 	case s.killCommand+s.pauseCommand != "" && s.signal != signalBoth:
 		return errors.New("--signal cannot be combined with --kill or --pause, which replace signals")
 	}
-	for flag, template := range map[string]string{"--kill": s.killCommand, "--stop": s.stopCommand, "--upgrade": s.upgradeCommand, "--pause": s.pauseCommand, "--resume": s.resumeCommand} {
-		identical := isWorker && flag == "--upgrade" // a worker needs no address
-		if template != "" && len(placeholders(template)) == 0 && !identical {
-			return fmt.Errorf("%s %q must select the replica with a placeholder such as {name}", flag, template)
-		}
+	return cmp.Or(selectsReplica("--kill", s.killCommand), selectsReplica("--stop", s.stopCommand),
+		selectsReplica("--pause", s.pauseCommand), selectsReplica("--resume", s.resumeCommand))
+}
+
+// selectsReplica reports a command that would be the same for all replicas.
+func selectsReplica(flag, template string) error {
+	if template != "" && len(placeholders(template)) == 0 {
+		return fmt.Errorf("%s %q must select the replica with a placeholder such as {name}", flag, template)
 	}
 	return nil
 }

@@ -23,7 +23,6 @@ import (
 	"example.com/tenure/internal/input"
 	"example.com/tenure/internal/rerun"
 	jepsenlite "example.com/tenure/jepsen-lite"
-	"example.com/tenure/jepsen-lite/history"
 	"example.com/tenure/jepsen-lite/plan"
 	"example.com/tenure/node"
 )
@@ -125,22 +124,60 @@ func (s *service) soak(env environment) int {
 	return all.run(s.config.Seed, s.runs)
 }
 
+// A programKind has the flags of one kind of program: a service that gets requests, or a worker.
+type programKind interface {
+	// configure checks the flags, and applies them to the service.
+	configure(s *service, given map[string]bool) error
+	// templates returns the texts that are expanded for requests.
+	templates() []string
+}
+
 func parseService(args []string) (*service, error) {
-	s := &service{config: jepsenlite.Config{Relays: make(map[string]string)}}
+	s := &service{config: jepsenlite.Config{Relays: make(map[string]string), KeyCount: 8}}
 	c := &s.config
 	c.Fleet, s.client.Transport = s, &http.Transport{MaxIdleConnsPerHost: 64, IdleConnTimeout: time.Second}
 	flags := flag.NewFlagSet("run", flag.ContinueOnError)
-	write, read, setup := flags.String("write", "", ""), flags.String("read", "", ""), flags.String("setup", "", "")
-	body, setupBody := flags.String("body", "{value}", ""), flags.String("setup-body", "", "")
-	flags.StringVar(&c.Model, "model", jepsenlite.ModelSet, "")
-	durationVar(flags, &c.Delay, "delay", 0)
+	requests, worker := s.declareRequestFlags(flags), s.declareWorkerFlags(flags)
+	s.declareFleetFlags(flags)
+	faults := listFlag(flags, "faults", append(jepsenlite.FleetFaults(), plan.Kill, plan.Pause))
+	flags.VisitAll(func(f *flag.Flag) { f.Value = recorded{f.Value, f.Name, &s.flags} })
+	s.declareRunFlags(flags)
+
+	args, s.command = cutCommand(args)
+	if _, err := parse(flags, args, 0); err != nil {
+		if len(s.command) == 0 {
+			err = fmt.Errorf("%w; the command that starts a replica must follow --", err)
+		}
+		return nil, err
+	}
+	given := make(map[string]bool)
+	flags.Visit(func(f *flag.Flag) { given[f.Name] = true })
+	c.Faults, c.Seed = *faults, cmp.Or(c.Seed, 1+rand.Uint64N(1e9))
+	s.replicas.ttl, s.httpClient.ttl, s.patient = c.TTL, c.TTL, given["start-timeout"]
+	if err := s.checkStartCommand(); err != nil {
+		return nil, err
+	}
+	var kind programKind = requests
+	if given["work"] {
+		kind = worker
+	}
+	if err := kind.configure(s, given); err != nil {
+		return nil, err
+	}
+	if err := s.setTemplates(append(kind.templates(), s.ready.url)); err != nil {
+		return nil, err
+	}
+	s.warnings = append(s.warnings, ineffective(s.flags)...)
+	if err := s.setCommands(); err != nil {
+		return nil, err
+	}
+	return s, checkSoak(s.runs, s.jobs)
+}
+
+// declareFleetFlags declares the flags that apply to every kind of program.
+func (s *service) declareFleetFlags(flags *flag.FlagSet) {
+	c := &s.config
 	flags.BoolVar(&c.Once, "once", false, "")
-	flags.Func("work", "", func(text string) (err error) {
-		c.Work, err = regexp.Compile(text)
-		return err
-	})
-	flags.Func("refused", "", s.addRefused)
-	flags.StringVar(&s.read.body, "read-body", "", "")
 	flags.StringVar(&s.initCommand, "init", "", "")
 	flags.Func("ready", "", func(text string) (err error) {
 		c.Ready = s.checkReady
@@ -164,9 +201,6 @@ func parseService(args []string) (*service, error) {
 		s.headers = append(s.headers, text)
 		return nil
 	})
-	flags.StringVar(&s.epoch, "epoch", "Tenure-Epoch", "")
-	flags.StringVar(&s.owner, "owner", "", "")
-	flags.StringVar(&s.values, "values", "", "")
 	flags.Func("relay", "", func(text string) error {
 		name, addr, _ := strings.Cut(text, "=")
 		if _, _, err := net.SplitHostPort(addr); err != nil || strings.Contains(addr, "/") {
@@ -181,82 +215,43 @@ func parseService(args []string) (*service, error) {
 	flags.StringVar(&s.signal, "signal", signalBoth, "")
 	durationVar(flags, &c.TTL, "ttl", 2*time.Second)
 	flags.IntVar(&c.Replicas, "replicas", 0, "")
-	flags.IntVar(&c.Rate, "rate", 0, "")
 	durationVar(flags, &c.Duration, "duration", 0)
 	durationVar(flags, &c.Available, "available", 0)
 	durationVar(flags, &c.Start, "start-timeout", 0)
-	var keys input.List
-	flags.Var(&keys, "keys", "")
-	faults := listFlag(flags, "faults", append(jepsenlite.FleetFaults(), plan.Kill, plan.Pause))
-	flags.VisitAll(func(f *flag.Flag) { f.Value = recorded{f.Value, f.Name, &s.flags} })
+}
 
-	flags.Uint64Var(&c.Seed, "seed", 0, "")
+// declareRunFlags declares the flags that a replay does not repeat.
+func (s *service) declareRunFlags(flags *flag.FlagSet) {
+	flags.Uint64Var(&s.config.Seed, "seed", 0, "")
 	flags.StringVar(&s.plan, "plan", os.Getenv(jepsenlite.EnvPlan), "")
 	flags.StringVar(&s.out, "out", os.Getenv(jepsenlite.EnvDir), "")
 	flags.Uint64Var(&s.runs, "runs", 1, "")
 	flags.IntVar(&s.jobs, "jobs", 1, "")
 	flags.BoolVar(&s.keep, "keep", false, "")
+}
 
-	args, s.command = cutCommand(args)
-	if _, err := parse(flags, args, 0); err != nil {
-		if len(s.command) == 0 {
-			err = fmt.Errorf("%w; the command that starts a replica must follow --", err)
-		}
-		return nil, err
+// setCommands checks the commands and signals that control the replicas.
+func (s *service) setCommands() (err error) {
+	s.signal, err = input.Choice("--signal", s.signal, signalBoth, signalParent, signalChild)
+	if err != nil {
+		return err
 	}
-	given := make(map[string]bool)
-	flags.Visit(func(f *flag.Flag) { given[f.Name] = true })
-	for _, name := range requestFlags {
-		if given[name] && c.Work != nil {
-			return nil, fmt.Errorf("--%s cannot be combined with --work, because a worker gets no requests", name)
-		}
-	}
-	c.KeyCount = 8
-	if len(keys) > 0 {
-		c.Keys = keys
-	}
-	c.Faults, c.Seed = *faults, cmp.Or(c.Seed, 1+rand.Uint64N(1e9))
-	s.replicas.ttl, s.httpClient.ttl, s.needsEpoch, s.patient = c.TTL, c.TTL, given["epoch"] && s.epoch != "", given["start-timeout"]
-	var err error
-	if c.Model, err = input.Choice("--model", c.Model, history.Models()...); err != nil {
-		return nil, err
-	}
-	if c.Model == jepsenlite.ModelCounter && !given["body"] {
-		*body = "1"
-	}
-	if slices.ContainsFunc(placeholders(append([]string{*write, *body}, s.headers...)...), isDueTime) && !given["delay"] && c.Model == jepsenlite.ModelLater {
-		c.Delay = 2 * c.TTL // so that work is still pending after a takeover
-	}
-	s.delay, s.write.body, s.setup.body = c.Delay, *body, *setupBody
-	if s.warnings, err = s.loadSecrets(append([]string{*write, *read, *setup, *body, *setupBody, s.read.body, s.ready.url}, s.commands()...)); err != nil {
-		return nil, err
-	}
-	s.warnings = append(s.warnings, ineffective(s.flags)...)
-	if err := s.setTemplates(*write, *read, *setup); err != nil {
-		return nil, err
-	}
-	if s.signal, err = input.Choice("--signal", s.signal, signalBoth, signalParent, signalChild); err != nil {
-		return nil, err
-	}
-	if err := s.checkCommands(c.Work != nil); err != nil {
-		return nil, err
+	if err := s.checkCommands(); err != nil {
+		return err
 	}
 	if err := s.setPlatform(); err != nil {
-		return nil, err
+		return err
 	}
 	if s.initCommand != "" {
-		c.Init = func(ctx context.Context, r jepsenlite.Replica) error {
+		s.config.Init = func(ctx context.Context, r jepsenlite.Replica) error {
 			return s.executeUntil(ctx, "--init", s.initCommand, r)
 		}
 	}
 	if s.signal != signalBoth && !canSplit() {
-		return nil, fmt.Errorf("--signal %s needs Linux with /proc/PID/task/TID/children", s.signal)
+		return fmt.Errorf("--signal %s needs Linux with /proc/PID/task/TID/children", s.signal)
 	}
-	return s, checkSoak(s.runs, s.jobs)
+	return nil
 }
-
-// requestFlags describe the requests to a service.
-var requestFlags = []string{"write", "body", "read", "read-body", "setup", "setup-body", "values", "epoch", "owner", "refused", "model", "delay", "keys", "rate"}
 
 // ineffective returns a warning for each flag whose value acts as if the flag were absent, as after
 // an unset shell variable. An empty body or epoch has a meaning.
@@ -299,43 +294,24 @@ func (s *service) setPlatform() error {
 // assignment matches what a shell would take for the setting of an environment variable.
 var assignment = regexp.MustCompile(`^\w+=`)
 
-// setTemplates checks the templates, and derives the ports and the cluster from them.
-func (s *service) setTemplates(write, read, setup string) (err error) {
+func (s *service) checkStartCommand() error {
 	if len(s.command) == 0 {
 		return errors.New("the start command is missing: put it after --")
 	}
 	if assignment.MatchString(s.command[0]) {
 		return fmt.Errorf("%q is not a program: no shell runs the start command, so put env before it", s.command[0])
 	}
-	body, setupBody, readBody := s.write.body, s.setup.body, s.read.body
-	readMethod := http.MethodGet
-	if readBody != "" {
-		readMethod = http.MethodPost
+	return nil
+}
+
+// setTemplates checks the templates of requests and commands, and derives the ports and the cluster from them.
+func (s *service) setTemplates(requests []string) (err error) {
+	s.warnings, err = s.loadSecrets(slices.Concat(requests, s.commands()))
+	if err != nil {
+		return err
 	}
-	if s.write, err = parseEndpoint(write, http.MethodPost); err != nil && s.config.Work == nil {
-		return fmt.Errorf("--write %w", err)
-	}
-	if s.read, err = parseEndpoint(read, readMethod); err != nil && read+readBody != "" {
-		return fmt.Errorf("--read %w", err)
-	}
-	if s.setup, err = parseEndpoint(setup, http.MethodPost); err != nil && setup+setupBody != "" {
-		return fmt.Errorf("--setup %w", err)
-	}
-	s.write.flag, s.read.flag, s.setup.flag, s.write.body, s.setup.body = "--write", "--read", "--setup", body, setupBody
-	s.read.body = readBody
-	sent := slices.Concat([]string{write, read, setup, body, setupBody, readBody, s.ready.url}, s.headers)
-	switch used := placeholders(slices.Concat([]string{write, body}, s.headers)...); {
-	case s.config.Work != nil:
-	case s.write.method == http.MethodGet || s.write.method == http.MethodHead:
-		return fmt.Errorf("--write must not use %s, which HTTP clients repeat", s.write.method)
-	case read == "" && s.config.Model != jepsenlite.ModelSet:
-		return fmt.Errorf("--model %s needs --read", s.config.Model)
-	case !slices.Contains(used, "value") && s.config.Model != jepsenlite.ModelCounter:
-		return errors.New("--write or --body must contain {value}, unless --model is counter")
-	case !slices.Contains(used, "key") && len(s.config.Keys) != 1:
-		return errors.New("--write or --body must contain {key}, unless --keys has one key")
-	}
-	all := append(slices.Clone(sent), s.commands()...)
+	sent := slices.Concat(requests, s.headers)
+	all := slices.Concat(sent, s.commands())
 	s.config.Ports = portsIn(all...)
 	if slices.Contains(placeholders(all...), "cluster") && s.config.Relays[plan.ClusterRelay] == "" {
 		s.startsCluster, s.config.Relays[plan.ClusterRelay] = true, ""
@@ -350,10 +326,6 @@ func (s *service) setTemplates(write, read, setup string) (err error) {
 	v.addRequest(0, 0)
 	maps.Copy(v, s.env)
 	return v.check(sent...)
-}
-
-func isDueTime(placeholder string) bool {
-	return strings.HasPrefix(placeholder, "due") || strings.HasPrefix(placeholder, "delay")
 }
 
 // A recorded flag appends each of its occurrences to a list.

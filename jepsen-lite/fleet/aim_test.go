@@ -25,10 +25,10 @@ func TestStallIsNoProofOfOwnership(t *testing.T) {
 		"a crash with a long stall":         {scenario: plan.Crash, stall: ttl},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			arena := &Arena{rec: newRecorder(), values: newCounter(), exclusive: c.exclusive}
-			arena.cfg.Adapter, arena.cfg.Timeout, arena.cfg.Logf = lateSuccessor{takeover: time.Now().Add(c.stall)}, ttl, t.Logf
+			arena, service := testArena(Config{Adapter: lateSuccessor{takeover: time.Now().Add(c.stall)}, Timeout: ttl}, r1, r2)
+			service.exclusive = c.exclusive
 			arena.rec.owners["k"] = "r1"
-			try := &attempt{aimer: &aimer{target: newTarget(arena), ttl: ttl}, scenario: c.scenario, keys: []string{"k"}, victim: Replica{Name: "r1"}, others: []Replica{{Name: "r2"}}}
+			try := testAttempt(arena, c.scenario, ttl, 0, "k")
 			try.noteEpochs()
 			if err := try.takeOver(t.Context(), try.keys, 2*ttl); err != nil || try.doubtful != c.doubtful {
 				t.Errorf("%s: doubtful is %t, want %t (error %v)", name, try.doubtful, c.doubtful, err)
@@ -58,14 +58,10 @@ func (s lateSuccessor) Write(_ context.Context, _ Replica, key string, _ uint64)
 func TestSlowKeyIsNoTakeover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const ttl = time.Second
-		arena := &Arena{rec: newRecorder(), values: newCounter(), epochs: true}
-		arena.cfg.Adapter, arena.cfg.Timeout, arena.cfg.Logf = lateSuccessor{takeover: time.Now().Add(3 * ttl)}, ttl, t.Logf
-		try := &attempt{
-			aimer:  &aimer{target: newTarget(arena), ttl: ttl, limit: 8 * ttl},
-			victim: Replica{Name: "r1"},
-			others: []Replica{{Name: "r2"}},
-			before: map[string]uint64{"held": 1, "slow": 1},
-		}
+		arena, service := testArena(Config{Adapter: lateSuccessor{takeover: time.Now().Add(3 * ttl)}, Timeout: ttl}, r1, r2)
+		service.epochs = true
+		try := testAttempt(arena, "", ttl, 8*ttl)
+		try.before = map[string]uint64{"held": 1, "slow": 1}
 		moved, err := try.takeOverSome(t.Context(), []string{"held", "slow"})
 		if err != nil || !slices.Contains(moved, "held") {
 			t.Errorf("the keys %q moved, with the error %v", moved, err)

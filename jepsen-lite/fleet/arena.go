@@ -9,15 +9,10 @@ import (
 	"net"
 	"regexp"
 	"slices"
-	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"example.com/tenure"
-	"example.com/tenure/internal/fleet/state"
-	"example.com/tenure/internal/procs"
-	"example.com/tenure/internal/tenanterr"
 	"example.com/tenure/jepsen-lite/history"
 	"example.com/tenure/jepsen-lite/nemesis"
 	"example.com/tenure/jepsen-lite/plan"
@@ -74,43 +69,24 @@ const DefaultGrace = 10 * time.Second
 
 // An Arena is a fleet that runs. Its methods are for one goroutine.
 type Arena struct {
-	cfg      Config
-	relays   *relay.Net
-	replicas []Replica // see [Arena.setReplicas]
-	created  int       // the number of replicas that the fleet has had
-	faults   faultLog
+	cfg      *Config
 	rec      *recorder
-	values   *counter
-	work     workLog
-	worker   *worker // nil unless [Config.Work] is set
+	fleet    *supervisor
+	workload workload
 
 	power        *power // nil unless kills lose unsynced data
 	powerProblem string // why they cannot
 
-	kinds      []string          // of faults that it can take
-	off        map[string]string // those that it can't, and why
-	readEpochs bool              // its responses to reads report the epoch
-	lists      bool              // it can be read
-	epochs     bool              // its answers tell the epoch
-	exclusive  bool              // only a key's owner serves it, or responses name the owner
+	kinds []string          // of faults that it can take
+	off   map[string]string // those that it can't, and why
+}
 
-	formed    atomic.Bool // the first replicas have become ready
-	allListen atomic.Bool // a replica that runs also listens
-	detached  atomic.Bool // the replicas run in the background
-
-	quarantineEnds time.Time // when a first quarantine from before the last heal is over
-
-	lastFailure atomic.Pointer[history.Event] // the latest error response
-
-	asking   sync.WaitGroup                 // requests that nobody waits for
-	releases []func()                       // give the replicas' ports back
-	sockets  func() map[procs.Socket]string // see [Arena.identify]
-
-	alive context.Context         // cancelled by fail and by Close
-	fail  context.CancelCauseFunc // ends the run
-
-	mu      sync.Mutex
-	members map[string]*member
+// newArena returns an arena without replicas.
+func newArena(c Config, relays *relay.Net, newWorkload func(*supervisor) workload) *Arena {
+	fleet := newSupervisor(&c, relays)
+	a := &Arena{cfg: &c, rec: fleet.rec, fleet: fleet, workload: newWorkload(fleet), off: make(map[string]string)}
+	fleet.beforeStart = a.workload.started
+	return a
 }
 
 // stopTime is how long a replica may take to die.
@@ -128,14 +104,11 @@ func Open(ctx context.Context, c Config) (*Arena, error) {
 	if host == nil || host.IsUnspecified() {
 		return nil, invalid("RelayHost", c.RelayHost, "one IP address of this machine, which the replicas can dial")
 	}
-	a := &Arena{
-		cfg: c, relays: relay.NewAt(host), rec: newRecorder(), values: newCounter(), off: make(map[string]string),
-	}
-	a.alive, a.fail = context.WithCancelCause(context.Background())
-	a.sockets = procs.Share(a.socketOwners)
+	newWorkload := newRequests
 	if c.Work != nil {
-		a.worker = a.followWorker()
+		newWorkload = newWorker
 	}
+	a := newArena(c, relay.NewAt(host), newWorkload)
 	if err := a.untilFailure(ctx, a.open); err != nil && !isConclusion(err) {
 		return nil, errors.Join(err, a.Close())
 	}
@@ -145,40 +118,36 @@ func Open(ctx context.Context, c Config) (*Arena, error) {
 // untilFailure cancels do if a replica's exit ends the run. The context outlives the call, because
 // an adapter may have tied its processes to it.
 func (a *Arena) untilFailure(ctx context.Context, do func(context.Context) error) error {
-	if a.alive.Err() != nil {
-		return context.Cause(a.alive)
+	if a.fleet.alive.Err() != nil {
+		return context.Cause(a.fleet.alive)
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	context.AfterFunc(a.alive, cancel)
+	context.AfterFunc(a.fleet.alive, cancel)
 	err := do(ctx)
-	return cmp.Or(context.Cause(a.alive), err)
+	return cmp.Or(context.Cause(a.fleet.alive), err)
 }
 
 func (a *Arena) open(ctx context.Context) error {
-	if err := a.setAside(); err != nil {
+	if err := a.fleet.setAside(); err != nil {
 		return fmt.Errorf("move the data of an earlier start: %w", err)
 	}
-	if _, err := a.addReplicas(a.cfg.Replicas, false); err != nil {
+	if _, err := a.fleet.addReplicas(a.cfg.Replicas, false); err != nil {
 		return err
 	}
 	if a.cfg.PowerLoss {
 		a.preparePower()
 	}
-	for _, r := range a.replicas {
-		if err := a.start(ctx, r); err != nil {
+	for _, r := range a.fleet.replicas {
+		if err := a.fleet.start(ctx, r); err != nil {
 			return err
 		}
 	}
-	if err := a.formCluster(ctx); err != nil {
+	if err := a.fleet.formCluster(ctx); err != nil {
 		return err
 	}
-	a.formed.Store(true)
-	study := a.checkContract
-	if a.worker != nil {
-		study = a.studyWorker
-	}
-	if err := study(ctx); err != nil {
-		return errors.Join(err, a.checkServers())
+	a.fleet.formed.Store(true)
+	if err := a.workload.study(ctx); err != nil {
+		return errors.Join(err, a.fleet.checkServers())
 	}
 	return a.explore(ctx)
 }
@@ -194,87 +163,44 @@ func (a *Arena) Kinds() []string { return a.kinds }
 func (a *Arena) Off() map[string]string { return a.off }
 
 // Owners reports whether answers tell the owner who gave them, and its epoch.
-func (a *Arena) Owners() bool { return a.worker == nil && a.rec.owner() != "" }
+func (a *Arena) Owners() bool { return a.workload.traits().owners }
 
 // Lists reports whether the fleet can be read.
-func (a *Arena) Lists() bool { return a.lists }
+func (a *Arena) Lists() bool { return a.workload.traits().lists }
 
 // Close kills all replicas and ends the relays. Only what can't be killed is
 // left. It returns what went wrong.
 func (a *Arena) Close() error {
 	ctx, cancel := context.WithTimeout(context.Background(), stopTime)
 	defer cancel()
-	failed := make([]error, len(a.replicas))
+	failed := make([]error, len(a.fleet.replicas))
 	var kills sync.WaitGroup
-	for i, r := range a.replicas {
+	for i, r := range a.fleet.replicas {
 		kills.Go(func() {
-			if err := a.kill(ctx, r); err != nil && !errors.Is(err, errors.ErrUnsupported) {
+			if err := a.fleet.kill(ctx, r); err != nil && !errors.Is(err, errors.ErrUnsupported) {
 				failed[i] = fmt.Errorf("at the end: %w", err)
 			}
 		})
 	}
 	kills.Wait()
-	a.fail(nil)
-	for _, r := range a.replicas {
-		a.unwatch(r)
+	a.fleet.fail(nil)
+	for _, r := range a.fleet.replicas {
+		a.fleet.unwatch(r)
 	}
-	a.asking.Wait()
-	if a.worker != nil {
-		a.worker.stop()
-	}
+	a.fleet.asking.Wait()
+	a.workload.close()
 	if a.power != nil {
 		a.power.disk.Close()
 	}
-	for _, release := range a.releases {
+	for _, release := range a.fleet.releases {
 		release()
 	}
-	return errors.Join(append(failed, a.relays.Close())...)
-}
-
-// named returns the replica of a name, which must exist.
-func (a *Arena) named(name string) Replica {
-	replicas := a.current()
-	return replicas[slices.Index(names(replicas), name)]
-}
-
-// eachKey does something for all keys at the same time, for each through one
-// replica after the other until it succeeds or ctx ends, and returns what it
-// came to for each key. What is not supported is not tried again.
-func (a *Arena) eachKey(ctx context.Context, do func(context.Context, Replica, string) error) []error {
-	errs := make([]error, len(a.cfg.Keys))
-	var keys sync.WaitGroup
-	for i, key := range a.cfg.Keys {
-		keys.Go(func() {
-			for try := 0; ; try++ { // keys that start at one replica make it a better target
-				r := a.replicas[try%len(a.replicas)]
-				err := do(ctx, r, key)
-				if err == nil {
-					return
-				}
-				if errors.Is(err, errors.ErrUnsupported) || !nemesis.Sleep(ctx, retryWait) {
-					errs[i] = fmt.Errorf("%s through %s: %w", key, r.Name, err)
-					return
-				}
-			}
-		})
-	}
-	keys.Wait()
-	return errs
+	return errors.Join(append(failed, a.fleet.relays.Close())...)
 }
 
 // explore finds out what the fleet can do.
 func (a *Arena) explore(ctx context.Context) error {
-	// This also connects replicas that only forward to each other.
-	refusals := 0
-	for _, r := range a.replicas {
-		ack, err := a.probe(r)
-		a.exclusive = a.exclusive || ack.Owner != ""
-		if err != nil && !errors.Is(err, context.DeadlineExceeded) {
-			refusals++
-		}
-	}
-	a.exclusive = a.exclusive || refusals == len(a.replicas)-1
-	if err := a.awaitReady(ctx); err != nil {
+	if err := a.fleet.awaitReady(ctx); err != nil {
 		return err
 	}
 	for _, kind := range a.cfg.Kinds {
@@ -295,7 +221,7 @@ func (a *Arena) explore(ctx context.Context) error {
 // can returns why the fleet can't take faults of a kind, "" if it can. What is
 // done to a replica is tried out on the last one.
 func (a *Arena) can(ctx context.Context, kind string) (why string, err error) {
-	s, last := newTarget(a), a.replicas[len(a.replicas)-1].Name
+	s, last := newTarget(a), a.fleet.replicas[len(a.fleet.replicas)-1].Name
 	_, terminates := a.cfg.Adapter.(Terminator)
 	switch {
 	case kind == plan.Rollout && (!terminates || a.off[plan.KillHolder] != ""):
@@ -306,18 +232,18 @@ func (a *Arena) can(ctx context.Context, kind string) (why string, err error) {
 		return a.try(ctx, kind, s.Kill, s.Start, func() error { return shows(ctx, s, last, nemesis.Gone) })
 	case kind == plan.PauseHolder:
 		return a.try(ctx, kind, s.Pause, s.Resume, func() error { return shows(ctx, s, last, nemesis.Stopped) })
-	case len(a.replicas) == 1 && len(a.cfg.Relays) == 0:
+	case len(a.fleet.replicas) == 1 && len(a.cfg.Relays) == 0:
 		return "a single replica has no links", nil
-	case len(a.peerLinks(a.replicas)) > 0 || slices.ContainsFunc(slices.Collect(maps.Keys(a.cfg.Relays)), a.reached):
+	case len(a.fleet.peerLinks(a.fleet.replicas)) > 0 || slices.ContainsFunc(slices.Collect(maps.Keys(a.cfg.Relays)), a.fleet.reached):
 		return "", nil
-	case a.cfg.Init == nil && slices.ContainsFunc(a.replicas, func(r Replica) bool { return a.relays.Dialed("", r.Name) }):
+	case a.cfg.Init == nil && slices.ContainsFunc(a.fleet.replicas, func(r Replica) bool { return a.fleet.relays.Dialed("", r.Name) }):
 		return unidentified, nil
 	}
 	return "no replica has dialed a relay. Connect through {members}, {cluster} or --relay (in Go, Peer.Advertise or Replica.Relays)", nil
 }
 
 func (a *Arena) try(ctx context.Context, kind string, strike, heal func(context.Context, string) error, probe func() error) (why string, err error) {
-	last := a.replicas[len(a.replicas)-1].Name
+	last := a.fleet.replicas[len(a.fleet.replicas)-1].Name
 	begun := a.rec.now()
 	if err := strike(ctx, last); errors.Is(err, errors.ErrUnsupported) {
 		return fmt.Sprintf("the adapter does not support it: %v", err), nil
@@ -331,7 +257,7 @@ func (a *Arena) try(ctx context.Context, kind string, strike, heal func(context.
 	if err := errors.Join(probe(), heal(ctx, last)); err != nil {
 		return "", err
 	}
-	return "", a.awaitReady(ctx)
+	return "", a.fleet.awaitReady(ctx)
 }
 
 // settling is how long a replica may take to be as it was made to be.
@@ -364,31 +290,16 @@ func (a *Arena) Carry(ctx context.Context, p *plan.Plan, out *history.Writer, te
 	terms.Off = a.off
 	terms.Version = historyVersion
 	terms.Started = a.rec.begun
-	if a.cfg.Model != history.ModelSet {
-		terms.Model, terms.Delay, terms.Once = a.cfg.Model, a.cfg.Delay, a.cfg.Once
-	}
-	if a.worker != nil {
-		terms.Tells = append(terms.Tells, history.TellsWork)
-		terms.Once = a.cfg.Once
-		terms.Period = a.worker.period
-	}
-	if a.epochs {
-		terms.Tells = append(terms.Tells, history.TellsEpochs)
-	}
-	if a.lists {
-		terms.Tells = append(terms.Tells, history.TellsData)
-	}
+	a.workload.describe(&terms)
 	if err := a.rec.open(out, terms); err != nil {
 		return err
 	}
 	a.noteUntested(p)
-	first, atStart := a.replicas, make(chan []string, 1)
-	go func() { atStart <- a.directLinks(first) }() // it takes seconds on a host with many sockets
+	first, atStart := a.fleet.replicas, make(chan []string, 1)
+	go func() { atStart <- a.fleet.directLinks(first) }() // it takes seconds on a host with many sockets
 	err := a.untilFailure(ctx, func(ctx context.Context) error { return a.phases(ctx, p) })
-	if a.worker != nil {
-		a.worker.stop()
-	}
-	direct := append(<-atStart, a.directLinks(a.replicas)...)
+	a.workload.close()
+	direct := append(<-atStart, a.fleet.directLinks(a.fleet.replicas)...)
 	a.noteUncutLinks(direct)
 	a.noteMissedFaults(direct)
 	switch {
@@ -412,8 +323,8 @@ func (a *Arena) suits(p *plan.Plan) error {
 	switch {
 	case p.Arena != plan.Fleet:
 		return invalid("arena", p.Arena, "%q", plan.Fleet)
-	case p.Replicas != len(a.replicas):
-		return invalid("replicas", p.Replicas, "those of the fleet, %d", len(a.replicas))
+	case p.Replicas != len(a.fleet.replicas):
+		return invalid("replicas", p.Replicas, "those of the fleet, %d", len(a.fleet.replicas))
 	case slices.Contains(p.Aimed, plan.Upgrade) && !a.cfg.Upgrade:
 		return invalid("aimed", plan.Upgrade, "used with --upgrade or Config.Upgrade")
 	case slices.Contains(p.Aimed, plan.Scale) && a.cfg.Scale == 0:
@@ -429,7 +340,7 @@ func (a *Arena) suits(p *plan.Plan) error {
 		}
 	}
 	for _, kind := range p.Needs() {
-		if !slices.Contains(a.kinds, kind) && a.alive.Err() == nil { // a conclusion may have ended the trial of the faults
+		if !slices.Contains(a.kinds, kind) && a.fleet.alive.Err() == nil { // a conclusion may have ended the trial of the faults
 			return invalid("kinds", kind, "one that the adapter supports, %q", a.kinds)
 		}
 	}
@@ -437,48 +348,27 @@ func (a *Arena) suits(p *plan.Plan) error {
 }
 
 func (a *Arena) phases(ctx context.Context, p *plan.Plan) error {
-	defer a.asking.Wait()
+	defer a.fleet.asking.Wait()
 	a.rec.write(history.Event{Kind: history.Phase, F: history.PhaseSafety})
-	if a.worker != nil { // its work must resume after each scenario
-		defer background(ctx, a.watchStalls)()
-	}
+	return a.workload.carry(ctx, a, p)
+}
+
+// runScenarios runs the plan's aimed scenarios, and waits until the replicas are ready again.
+func (a *Arena) runScenarios(ctx context.Context, p *plan.Plan) error {
 	if err := a.aim(ctx, p); err != nil {
 		return fmt.Errorf("run the scenario %w", err)
 	}
 	a.notePower(p)
-	if err := a.awaitReady(ctx); err != nil {
-		return err
-	}
-	quiet := background(ctx, func(ctx context.Context) { a.load(ctx, p.Seed) })
-	defer quiet()
-	n := nemesis.Nemesis{Plan: a.renamed(p), Arena: newTarget(a), Links: a.relays}
+	return a.fleet.awaitReady(ctx)
+}
+
+// injectRandomFaults injects the plan's faults at their times.
+func (a *Arena) injectRandomFaults(ctx context.Context, p *plan.Plan) error {
+	n := nemesis.Nemesis{Plan: a.renamed(p), Arena: newTarget(a), Links: a.fleet.relays}
 	if err := n.Strike(ctx); err != nil {
 		return fmt.Errorf("inject a fault: %w", err)
 	}
-	if a.worker != nil {
-		return a.finishWorker(ctx, p)
-	}
-	defer background(ctx, a.watchStalls)()
-	if a.cfg.Model == history.ModelLater {
-		quiet()
-		if err := a.findLostWork(ctx, p); err != nil {
-			return fmt.Errorf("look for lost work: %w", err)
-		}
-		if err := a.leaveUnattended(ctx, p); err != nil {
-			return fmt.Errorf("restart the replicas: %w", err)
-		}
-	}
-	a.rec.write(history.Event{Kind: history.Phase, F: history.PhaseLiveness})
-	a.quarantineEnds = time.Now().Add(state.FirstQuarantine)
-	a.recovered(ctx, time.Duration(p.Available))
-	quiet()
-	a.asking.Wait()
-	// All that was acknowledged is still there now that nobody writes.
-	if a.lists && ctx.Err() == nil {
-		a.within(ctx, time.Duration(p.Available), "read", a.readOnce)
-	}
-	a.awaitSteady(ctx)
-	return a.awaitReady(ctx)
+	return nil
 }
 
 // background runs f until stop is called, which waits for it.
@@ -487,81 +377,6 @@ func background(ctx context.Context, f func(context.Context)) (stop func()) {
 	var running sync.WaitGroup
 	running.Go(func() { f(ctx) })
 	return func() { cancel(); running.Wait() }
-}
-
-// leaveUnattended schedules work, crashes all replicas, and sends no request until the work
-// is overdue. A request could wake a key whose timer was lost.
-func (a *Arena) leaveUnattended(ctx context.Context, p *plan.Plan) error {
-	a.quarantineEnds = time.Now().Add(state.FirstQuarantine)
-	a.recovered(ctx, time.Duration(p.Available))
-	a.asking.Wait()
-	if t := (&attempt{aimer: &aimer{target: newTarget(a)}, scenario: history.Unattended}); t.may(plan.KillHolder) && ctx.Err() == nil {
-		_, err := t.inject(ctx, plan.Fault{Kind: plan.KillHolder, Targets: names(a.replicas)})
-		if err = errors.Join(err, t.finish(ctx)); err != nil {
-			return err
-		}
-	}
-	a.quarantineEnds = time.Now().Add(state.FirstQuarantine)
-	// The checker decides when the work is overdue, because stalls and quarantines postpone that.
-	for limit := a.cfg.Delay + time.Duration(p.Available); ctx.Err() == nil; {
-		a.cfg.Logf("waiting %v without requests for the scheduled work to run", limit)
-		for end := a.rec.now() + limit - a.rec.stalled(); a.rec.now() < end+a.rec.stalled()+silence && nemesis.Sleep(ctx, retryWait); {
-		}
-		var quarantined atomic.Bool
-		a.within(ctx, time.Duration(p.Available), "read", func(ctx context.Context, r Replica, key string) error {
-			err := a.readOnce(ctx, r, key)
-			quarantined.CompareAndSwap(false, isQuarantined(err))
-			return err
-		})
-		if !quarantined.Load() || time.Now().After(a.quarantineEnds.Add(limit)) {
-			break
-		}
-	}
-	return nil
-}
-
-func isQuarantined(err error) bool {
-	return err != nil && strings.Contains(err.Error(), tenanterr.ErrQuarantined.Error())
-}
-
-// recovered waits until each key has taken a write, for as long as that may
-// take and a little longer: what comes too late must be seen to come.
-func (a *Arena) recovered(ctx context.Context, bound time.Duration) {
-	a.within(ctx, bound+bound/4, "write", func(ctx context.Context, r Replica, key string) error {
-		_, err := a.put(ctx, "end", r, key)
-		return err
-	})
-}
-
-func (a *Arena) readOnce(ctx context.Context, r Replica, key string) error {
-	_, err := a.list(ctx, "end", r, key)
-	return err
-}
-
-// within repeats a request for each key until it succeeds, for at most d. The checkers
-// judge what fails. Injected kills can quarantine a healthy tenant, so d restarts with
-// each such refusal until quarantineEnds.
-func (a *Arena) within(ctx context.Context, d time.Duration, verb string, do func(context.Context, Replica, string) error) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	defer a.waiting("a "+verb+" of every key after the last fault", d)()
-	start, timeout := time.Now(), time.AfterFunc(d, cancel)
-	defer timeout.Stop()
-	// One that hangs must leave time for others.
-	once := min(a.cfg.Timeout, d/time.Duration(2*len(a.replicas)))
-	for i, err := range a.eachKey(ctx, func(ctx context.Context, r Replica, key string) error {
-		ctx, cancel := context.WithTimeout(ctx, once)
-		defer cancel()
-		err := do(ctx, r, key)
-		if isQuarantined(err) && time.Now().Before(a.quarantineEnds) {
-			timeout.Reset(d)
-		}
-		return err
-	}) {
-		if err != nil {
-			a.rec.write(history.Event{Kind: history.Note, Key: a.cfg.Keys[i], Msg: fmt.Sprintf("given up after %v: %s %v", time.Since(start).Round(time.Second), verb, err)})
-		}
-	}
 }
 
 func invalid(field string, value any, bound string, args ...any) error {

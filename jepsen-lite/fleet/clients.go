@@ -1,7 +1,6 @@
 package fleet
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,89 +21,89 @@ const (
 
 // load lets clients write and read until ctx ends. What is under way then has
 // an unknown outcome.
-func (a *Arena) load(ctx context.Context, seed uint64) {
+func (q *requests) load(ctx context.Context, seed uint64) {
 	var clients sync.WaitGroup
-	n := clientsEach * len(a.replicas)
-	pause := time.Duration(n) * time.Second / time.Duration(a.cfg.Rate)
+	n := clientsEach * len(q.fleet.replicas)
+	pause := time.Duration(n) * time.Second / time.Duration(q.cfg.Rate)
 	for i := range n {
 		rng := rand.New(rand.NewPCG(seed, uint64(i)))
-		clients.Go(func() { a.client(ctx, fmt.Sprintf("c%d", i+1), a.replicas[i%len(a.replicas)], rng, pause) })
+		clients.Go(func() { q.client(ctx, fmt.Sprintf("c%d", i+1), q.fleet.replicas[i%len(q.fleet.replicas)], rng, pause) })
 	}
 	clients.Wait()
 }
 
 // client asks one replica again and again.
-func (a *Arena) client(ctx context.Context, name string, r Replica, rng *rand.Rand, pause time.Duration) {
+func (q *requests) client(ctx context.Context, name string, r Replica, rng *rand.Rand, pause time.Duration) {
 	for nemesis.Sleep(ctx, pause/2+time.Duration(rng.Int64N(int64(pause)))) {
-		key := a.cfg.Keys[rng.IntN(len(a.cfg.Keys))]
-		if a.lists && rng.IntN(listsOneIn) == 0 {
-			_, _ = a.list(ctx, name, r, key) // the history has it
+		key := q.cfg.Keys[rng.IntN(len(q.cfg.Keys))]
+		if q.lists && rng.IntN(listsOneIn) == 0 {
+			_, _ = q.list(ctx, name, r, key) // the history has it
 		} else {
-			_, _ = a.put(ctx, name, r, key)
+			_, _ = q.put(ctx, name, r, key)
 		}
 	}
 }
 
 // put writes a new value through a replica.
-func (a *Arena) put(ctx context.Context, client string, r Replica, key string) (Ack, error) {
-	return a.putValue(ctx, client, r, key, a.values.next(key))
+func (q *requests) put(ctx context.Context, client string, r Replica, key string) (Ack, error) {
+	return q.putValue(ctx, client, r, key, q.values.next(key))
 }
 
-func (a *Arena) putValue(ctx context.Context, client string, r Replica, key string, value uint64) (Ack, error) {
-	ctx, cancel := a.requestContext(ctx, r)
+func (q *requests) putValue(ctx context.Context, client string, r Replica, key string, value uint64) (Ack, error) {
+	ctx, cancel := q.fleet.requestContext(ctx, r)
 	defer cancel()
-	if !a.admits(r) {
+	if !q.fleet.admits(r) {
 		return Ack{}, errNotReady
 	}
-	e := history.Event{F: history.Put, ID: a.rec.id(), Client: client, Node: r.Name, Key: key, Value: value}
-	a.invoke(e)
-	if a.cfg.Model != history.ModelCounter { // whose writes need not carry their value
-		forget := a.values.track(key, value)
+	e := history.Event{F: history.Put, ID: q.rec.id(), Client: client, Node: r.Name, Key: key, Value: value}
+	q.invoke(e)
+	if q.cfg.Model != history.ModelCounter { // whose writes need not carry their value
+		forget := q.values.track(key, value)
 		defer func() {
 			if ctx.Err() == nil {
 				forget()
 			} else { // the replica may still be working on it
-				time.AfterFunc(a.cfg.Timeout, forget)
+				time.AfterFunc(q.cfg.Timeout, forget)
 			}
 		}()
 	}
-	ack, err := a.cfg.Adapter.Write(ctx, r, key, e.Value)
-	if err == nil && a.cfg.Model == history.ModelLater {
-		a.work.acknowledge(key, value, a.rec.now())
+	ack, err := q.cfg.Adapter.Write(ctx, r, key, e.Value)
+	if err == nil && q.cfg.Model == history.ModelLater {
+		q.scheduled.acknowledge(key, value, q.rec.now())
 	}
-	a.complete(e, ack, err)
+	q.complete(e, ack, err)
 	return ack, err
 }
 
 // list reads all values of a key through a replica.
-func (a *Arena) list(ctx context.Context, client string, r Replica, key string) (Values, error) {
-	ctx, cancel := a.requestContext(ctx, r)
+func (q *requests) list(ctx context.Context, client string, r Replica, key string) (Values, error) {
+	ctx, cancel := q.fleet.requestContext(ctx, r)
 	defer cancel()
-	if !a.admits(r) {
+	if !q.fleet.admits(r) {
 		return Values{}, errNotReady
 	}
-	e := history.Event{F: history.List, ID: a.rec.id(), Client: client, Node: r.Name, Key: key}
-	a.invoke(e)
-	found, err := a.cfg.Adapter.Read(ctx, r, key)
-	if single := a.cfg.Model == history.ModelRegister || a.cfg.Model == history.ModelCounter; single && slices.Equal(found.Values, []uint64{0}) {
+	e := history.Event{F: history.List, ID: q.rec.id(), Client: client, Node: r.Name, Key: key}
+	q.invoke(e)
+	found, err := q.cfg.Adapter.Read(ctx, r, key)
+	if single := q.cfg.Model == history.ModelRegister || q.cfg.Model == history.ModelCounter; single && slices.Equal(found.Values, []uint64{0}) {
 		found.Values = nil // as before the first write
 	}
 	if err == nil {
 		e.Values, e.Twice = history.SetOf(found.Values...), twice(found.Values)
 	}
-	if err == nil && a.cfg.Model == history.ModelLater {
-		a.work.read(key, e.Values)
+	if err == nil && q.cfg.Model == history.ModelLater {
+		q.scheduled.read(key, e.Values)
 	}
-	a.complete(e, found.Ack, err)
+	q.complete(e, found.Ack, err)
 	return found, err
 }
 
-func (a *Arena) invoke(e history.Event) {
+func (q *requests) invoke(e history.Event) {
 	e.Kind = history.Invoke
-	a.rec.write(e)
+	q.rec.write(e)
 }
 
-func (a *Arena) complete(e history.Event, ack Ack, err error) {
+func (q *requests) complete(e history.Event, ack Ack, err error) {
 	e.Value = 0
 	switch {
 	case err == nil:
@@ -115,9 +114,9 @@ func (a *Arena) complete(e history.Event, ack Ack, err error) {
 		e.Kind, e.Err, e.Msg = history.Info, history.Unavailable, err.Error()
 	}
 	if err != nil && !errors.Is(err, context.Canceled) && !errors.Is(err, context.DeadlineExceeded) {
-		a.lastFailure.Store(&e)
+		q.rec.lastFailure.Store(&e)
 	}
-	a.rec.write(e)
+	q.rec.write(e)
 }
 
 // twice returns the values that are there more than once.
@@ -133,107 +132,33 @@ func twice(values []uint64) history.Set {
 	return history.SetOf(again...)
 }
 
-// A recorder writes the history. What happens before its first line is known,
-// which says what the fleet can do, it keeps in mind. Its methods can be called
-// concurrently.
-type recorder struct {
-	begun time.Time
-
-	mu     sync.Mutex
-	ids    uint64
-	early  []history.Event
-	out    *history.Writer   // nil until it is open
-	err    error             // the first one
-	reigns map[string]uint64 // by key: the newest epoch of an answer
-	owners map[string]string // by key: the likely owner at that epoch
-	stalls time.Duration     // the sum of those recorded
-	newest string            // the owner that the newest answer under a key's newest epoch told
-}
-
-func newRecorder() *recorder {
-	return &recorder{begun: time.Now(), reigns: make(map[string]uint64), owners: make(map[string]string)}
-}
-
-func (r *recorder) now() time.Duration { return time.Since(r.begun) }
-
-func (r *recorder) id() uint64 {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.ids++
-	return r.ids
-}
-
-// write records an event, which happens now unless it has a time.
-func (r *recorder) write(e history.Event) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	e.T = cmp.Or(e.T, r.now())
-	if e.Kind == history.OK && e.Epoch >= r.reigns[e.Key] && e.Epoch > 0 {
-		if e.Owner != "" || e.Epoch > r.reigns[e.Key] {
-			r.owners[e.Key] = cmp.Or(e.Owner, e.Node)
+// queue sends a replica a request for each key, or for many, and does not wait
+// for the answers. Every second request is a read, which no rejected write of its key precedes.
+func (q *requests) queue(r Replica) {
+	for i, at := range rand.Perm(len(q.cfg.Keys)) {
+		if i == mostQueue {
+			return
 		}
-		r.reigns[e.Key], r.newest = e.Epoch, cmp.Or(e.Owner, r.newest)
+		if q.lists && i%2 == 1 {
+			q.fleet.asking.Go(func() { _, _ = q.list(context.Background(), "waiting", r, q.cfg.Keys[at]) })
+			continue
+		}
+		q.fleet.asking.Go(func() { _, _ = q.put(context.Background(), "waiting", r, q.cfg.Keys[at]) })
 	}
-	if e.Kind == history.OK && e.F == history.Put && r.reigns[e.Key] == 0 {
-		r.owners[e.Key] = cmp.Or(e.Owner, e.Node)
+}
+
+// probe sends a replica one request, which must succeed within a short time.
+func (q *requests) probe(r Replica) (Ack, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), silence)
+	defer cancel()
+	if !q.lists {
+		return q.put(ctx, "probe", r, q.cfg.Keys[0])
 	}
-	if e.Kind == history.Work {
-		r.newest = e.Node
-	}
-	if r.out == nil {
-		r.early = append(r.early, e)
-		return
-	}
-	r.err = errors.Join(r.err, r.out.Write(e))
+	found, err := q.list(ctx, "probe", r, q.cfg.Keys[0])
+	return found.Ack, err
 }
 
-// open writes the first line and all that has happened so far.
-func (r *recorder) open(out *history.Writer, terms history.Terms) error {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.out = out
-	err := out.Write(history.Event{Kind: history.Run, Terms: &terms})
-	for _, e := range r.early {
-		err = errors.Join(err, out.Write(e))
-	}
-	r.early = nil
-	return err
-}
-
-// stall records that the host has not scheduled the harness since from.
-func (r *recorder) stall(from time.Duration) {
-	id, to := r.id(), r.now()
-	r.write(history.Event{T: from, Kind: history.Fault, F: history.Stall, ID: id})
-	r.write(history.Event{T: to, Kind: history.Heal, ID: id})
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.stalls += to - from
-}
-
-func (r *recorder) stalled() time.Duration {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.stalls
-}
-
-func (r *recorder) failure() error {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.err
-}
-
-// latest returns the highest epoch that was reported for a key, and its likely owner.
-// Unless responses name the owner, that is the first replica that responded with the epoch.
-// Without epochs, it is the last one that acknowledged a write.
-func (r *recorder) latest(key string) Ack {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return Ack{Epoch: r.reigns[key], Owner: r.owners[key]}
-}
-
-// owner returns the replica that owned a key not long ago, "" if nobody knows.
-func (r *recorder) owner() string {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.newest
+func (q *requests) responds(r Replica) bool {
+	_, err := q.probe(r)
+	return err == nil
 }

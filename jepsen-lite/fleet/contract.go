@@ -40,9 +40,11 @@ func (e *ContractError) Error() string {
 
 // A trial follows one key through the check of the contract.
 type trial struct {
-	*Arena
-	key     string
-	through Replica // the last one that served the key
+	requests *requests
+	cfg      *Config
+	fleet    *supervisor
+	key      string
+	through  Replica // the last one that served the key
 
 	prepared, wasEmpty, readable, unreadable bool
 	writeEpochs, readEpochs                  bool
@@ -50,31 +52,36 @@ type trial struct {
 	firstDue                                 time.Time
 }
 
-// checkContract waits until every key is served, and checks that it is empty and fits the model.
-func (a *Arena) checkContract(ctx context.Context) error {
-	err := a.tryKeys(ctx)
-	if broken := new(ContractError); !a.cfg.FreshKeys || !errors.As(err, &broken) || !broken.used {
-		return err
-	}
-	old, prefix := a.cfg.Keys, 100_000+rand.IntN(900_000)
-	a.cfg.Keys, a.rec = nil, newRecorder()
-	a.values.blocks += 1000 + rand.Uint64N(9000) // so that values are unlikely to repeat those of earlier runs
-	for i := range old {
-		a.cfg.Keys = append(a.cfg.Keys, fmt.Sprintf("k%d%d", prefix, i+1))
-	}
-	a.cfg.Logf("the default keys already hold values: using %s to %s", a.cfg.Keys[0], a.cfg.Keys[len(old)-1])
-	return a.tryKeys(ctx)
+func (q *requests) newTrial(key string) *trial {
+	return &trial{requests: q, cfg: q.cfg, fleet: q.fleet, key: key}
 }
 
-func (a *Arena) tryKeys(ctx context.Context) error {
-	trials := make([]*trial, len(a.cfg.Keys))
-	for i, key := range a.cfg.Keys {
-		trials[i] = &trial{Arena: a, key: key}
+// checkContract waits until every key is served, and checks that it is empty and fits the model.
+func (q *requests) checkContract(ctx context.Context) error {
+	err := q.tryKeys(ctx)
+	if broken := new(ContractError); !q.cfg.FreshKeys || !errors.As(err, &broken) || !broken.used {
+		return err
+	}
+	old, prefix := q.cfg.Keys, 100_000+rand.IntN(900_000)
+	q.cfg.Keys = nil
+	q.rec.reset()
+	q.values.blocks += 1000 + rand.Uint64N(9000) // so that values are unlikely to repeat those of earlier runs
+	for i := range old {
+		q.cfg.Keys = append(q.cfg.Keys, fmt.Sprintf("k%d%d", prefix, i+1))
+	}
+	q.cfg.Logf("the default keys already hold values: using %s to %s", q.cfg.Keys[0], q.cfg.Keys[len(old)-1])
+	return q.tryKeys(ctx)
+}
+
+func (q *requests) tryKeys(ctx context.Context) error {
+	trials := make([]*trial, len(q.cfg.Keys))
+	for i, key := range q.cfg.Keys {
+		trials[i] = q.newTrial(key)
 	}
 	// step runs for all keys concurrently, and stops at the first error.
 	step := func(what string, do func(*trial, context.Context) error) error {
-		limit := a.cfg.Start + a.cfg.Delay
-		defer a.waiting(what, limit)()
+		limit := q.cfg.Start + q.cfg.Delay
+		defer q.fleet.waiting(what, limit)()
 		ctx, cancel := context.WithTimeout(ctx, limit)
 		defer cancel()
 		var all sync.WaitGroup
@@ -101,13 +108,13 @@ func (a *Arena) tryKeys(ctx context.Context) error {
 			return err
 		}
 	}
-	a.lists = !slices.ContainsFunc(trials, func(t *trial) bool { return t.unreadable })
-	a.epochs = slices.ContainsFunc(trials, func(t *trial) bool { return t.writeEpochs })
-	a.readEpochs = slices.ContainsFunc(trials, func(t *trial) bool { return t.readEpochs })
+	q.lists = !slices.ContainsFunc(trials, func(t *trial) bool { return t.unreadable })
+	q.epochs = slices.ContainsFunc(trials, func(t *trial) bool { return t.writeEpochs })
+	q.readEpochs = slices.ContainsFunc(trials, func(t *trial) bool { return t.readEpochs })
 	switch {
-	case !a.lists && a.cfg.Model != history.ModelSet:
-		return trials[0].broken("cannot be read, which the model %s needs", a.cfg.Model)
-	case !a.lists && !a.epochs:
+	case !q.lists && q.cfg.Model != history.ModelSet:
+		return trials[0].broken("cannot be read, which the model %s needs", q.cfg.Model)
+	case !q.lists && !q.epochs:
 		return trials[0].broken("has nothing to check: a write must report its epoch, or the key must be readable")
 	}
 	return nil
@@ -122,10 +129,10 @@ var errAgain = errors.New("no response")
 
 // retry calls do through each replica in turn, starting with the last one that served the key.
 func (t *trial) retry(ctx context.Context, verb string, do func(try int, r Replica) error) error {
-	first := max(0, slices.IndexFunc(t.replicas, func(r Replica) bool { return r.Name == t.through.Name }))
+	first := max(0, slices.IndexFunc(t.fleet.replicas, func(r Replica) bool { return r.Name == t.through.Name }))
 	var rejected time.Time
 	for try, last := 0, errAgain; ; try++ {
-		r := t.replicas[(first+try)%len(t.replicas)]
+		r := t.fleet.replicas[(first+try)%len(t.fleet.replicas)]
 		switch err := do(try, r); {
 		case err == nil:
 			t.through = r
@@ -277,8 +284,8 @@ func (t *trial) advice(found []uint64) string {
 }
 
 func (t *trial) add(ctx context.Context, r Replica) error {
-	value, due := t.values.next(t.key), time.Now().Add(t.cfg.Delay-10*time.Millisecond)
-	ack, err := t.putValue(ctx, startClient, r, t.key, value)
+	value, due := t.requests.values.next(t.key), time.Now().Add(t.cfg.Delay-10*time.Millisecond)
+	ack, err := t.requests.putValue(ctx, startClient, r, t.key, value)
 	if !errors.Is(err, ErrRefused) {
 		t.sent, t.firstDue = append(t.sent, value), cmp.Or(t.firstDue, due)
 	}
@@ -289,7 +296,7 @@ func (t *trial) add(ctx context.Context, r Replica) error {
 }
 
 func (t *trial) read(ctx context.Context, r Replica) ([]uint64, error) {
-	found, err := t.list(ctx, startClient, r, t.key)
+	found, err := t.requests.list(ctx, startClient, r, t.key)
 	t.unreadable = errors.Is(err, errors.ErrUnsupported)
 	if err != nil {
 		return nil, err

@@ -28,9 +28,10 @@ func (s ownerOnly) Read(_ context.Context, r Replica, _ string) (Values, error) 
 func TestOtherReplicasMayRejectReadsWhileWorkIsPending(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const delay = 2 * rejectionTime
-		arena := &Arena{rec: newRecorder(), replicas: []Replica{{Name: "r1"}, {Name: "r2"}}}
-		arena.cfg = Config{Adapter: ownerOnly{due: time.Now().Add(delay)}, Model: history.ModelLater, Delay: delay, Timeout: time.Second}
-		key := &trial{Arena: arena, key: "k1", through: arena.replicas[0], sent: []uint64{1}, acknowledged: []uint64{1}}
+		_, service := testArena(Config{Adapter: ownerOnly{due: time.Now().Add(delay)}, Model: history.ModelLater, Delay: delay, Timeout: time.Second}, r1, r2)
+		key := service.newTrial("k1")
+		key.through = r1
+		key.sent, key.acknowledged = []uint64{1}, []uint64{1}
 		if err := key.compare(t.Context()); err != nil {
 			t.Error(err)
 		}

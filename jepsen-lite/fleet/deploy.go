@@ -20,42 +20,50 @@ const noTerminate = "the replicas cannot be stopped gracefully, so their shutdow
 
 // A deployment is one of these scenarios.
 type deployment struct {
-	*aimer
+	aimer    *aimer
+	cfg      *Config
+	fleet    *supervisor
+	workload workload
+
 	scenario string
 	keys     []string
 	impact   *impact
 }
 
-// deploy runs a scenario. If the keys are not served, it stops and makes the run inconclusive.
-func (m *aimer) deploy(ctx context.Context, scenario string) error {
+func (m *aimer) newDeployment(scenario string) *deployment {
 	if m.impacts[scenario] == nil {
 		m.impacts[scenario] = new(impact)
 	}
-	d := &deployment{aimer: m, scenario: scenario, keys: m.someKeys(), impact: m.impacts[scenario]}
+	return &deployment{aimer: m, cfg: m.cfg, fleet: m.fleet, workload: m.workload, scenario: scenario, keys: m.someKeys(), impact: m.impacts[scenario]}
+}
+
+// deploy runs a scenario. If the keys are not served, it stops and makes the run inconclusive.
+func (m *aimer) deploy(ctx context.Context, scenario string) error {
+	d := m.newDeployment(scenario)
 	err := d.run(ctx)
 	switch unserved := new(unservedError); {
 	case errors.Is(err, errors.ErrUnsupported) && scenario == plan.Rollout && !m.cfg.Replace:
-		m.untested("scenario %s: %s", scenario, noTerminate)
+		m.rec.untested("scenario %s: %s", scenario, noTerminate)
 		return nil
 	case errors.As(err, &unserved) && ctx.Err() == nil && (d.impact.requests > 0 || scenario != plan.Rollout || m.cfg.Replace):
-		m.Record(history.Event{Kind: history.Note, F: history.Inconclusive, Msg: fmt.Sprintf("the scenario %s did not finish: %v", scenario, err)})
+		m.rec.write(history.Event{Kind: history.Note, F: history.Inconclusive, Msg: fmt.Sprintf("the scenario %s did not finish: %v", scenario, err)})
 	}
 	return err
 }
 
 func (d *deployment) run(ctx context.Context) error {
-	if err := d.awaitReady(ctx); err != nil {
+	if err := d.fleet.awaitReady(ctx); err != nil {
 		return err
 	}
-	err := d.serve(ctx, d.write, d.keys, d.next)
+	err := d.workload.awaitServed(ctx, d.aimer, d.keys, d.aimer.next)
 	if err != nil {
 		return err
 	}
-	old := slices.DeleteFunc(slices.Clone(d.replicas), func(r Replica) bool { return r.Upgraded })
-	upgraded := slices.DeleteFunc(slices.Clone(d.replicas), func(r Replica) bool { return !r.Upgraded })
+	old := slices.DeleteFunc(slices.Clone(d.fleet.replicas), func(r Replica) bool { return r.Upgraded })
+	upgraded := slices.DeleteFunc(slices.Clone(d.fleet.replicas), func(r Replica) bool { return !r.Upgraded })
 	switch d.scenario {
 	case plan.Rollout:
-		err = d.inTurn(d.replicas, len(d.replicas), func(r Replica) error { return d.roll(ctx, r, r.Upgraded) })
+		err = d.inTurn(d.fleet.replicas, len(d.fleet.replicas), func(r Replica) error { return d.roll(ctx, r, r.Upgraded) })
 	case plan.Upgrade:
 		err = d.inTurn(old, 1, func(r Replica) error { return d.roll(ctx, r, true) })
 	case plan.Rollback:
@@ -69,14 +77,14 @@ func (d *deployment) run(ctx context.Context) error {
 	if d.cfg.Init != nil && d.cfg.Ready == nil {
 		nemesis.Sleep(ctx, joinTime)
 	}
-	return d.verify(ctx, d.keys, d.next)
+	return d.workload.verify(ctx, d.aimer, d.keys, d.aimer.next)
 }
 
 // inTurn calls do for up to n of the replicas. It prefers owners, whose shutdown has the most to do.
 func (d *deployment) inTurn(replicas []Replica, n int, do func(Replica) error) error {
 	left := slices.Clone(replicas)
 	for range min(n, len(left)) {
-		i := d.likelyOwner(left, d.keys)
+		i := d.aimer.likelyOwner(left, d.keys)
 		if err := do(left[i]); err != nil {
 			return err
 		}
@@ -97,12 +105,12 @@ func (d *deployment) roll(ctx context.Context, r Replica, upgraded bool) error {
 		if err := d.shutDown(ctx, t); err != nil {
 			return err
 		}
-		replicas := slices.Clone(d.replicas)
+		replicas := slices.Clone(d.fleet.replicas)
 		replicas[slices.Index(names(replicas), r.Name)].Upgraded = upgraded
-		if err := d.setReplicas(replicas); err != nil {
+		if err := d.fleet.setReplicas(replicas); err != nil {
 			return err
 		}
-		return d.start(ctx, d.named(r.Name))
+		return d.fleet.start(ctx, d.fleet.named(r.Name))
 	})
 }
 
@@ -112,22 +120,22 @@ func (d *deployment) scale(ctx context.Context) error {
 	if err := d.join(ctx, extra, false); err != nil {
 		return err
 	}
-	removable := d.replicas
+	removable := d.fleet.replicas
 	if !d.cfg.Replace {
-		removable = d.replicas[d.cfg.Replicas:]
+		removable = d.fleet.replicas[d.cfg.Replicas:]
 	}
 	return d.inTurn(removable, extra, func(r Replica) error { return d.leave(ctx, r) })
 }
 
 // join starts replicas with new names, addresses and directories.
 func (d *deployment) join(ctx context.Context, n int, upgraded bool) error {
-	added, err := d.addReplicas(n, upgraded)
+	added, err := d.fleet.addReplicas(n, upgraded)
 	if err != nil {
 		return err
 	}
 	return d.step(ctx, added, func(*attempt) error {
 		for _, r := range added {
-			if err := d.start(ctx, r); err != nil {
+			if err := d.fleet.start(ctx, r); err != nil {
 				return err
 			}
 		}
@@ -138,47 +146,48 @@ func (d *deployment) join(ctx context.Context, n int, upgraded bool) error {
 // leave stops a replica permanently.
 func (d *deployment) leave(ctx context.Context, r Replica) error {
 	err := d.step(ctx, []Replica{r}, func(t *attempt) error { return d.shutDown(ctx, t) })
-	if d.member(r).stage.Load() != stopped {
+	if d.fleet.member(r).stage.Load() != stopped {
 		return err
 	}
-	return cmp.Or(d.setReplicas(d.except(r)), err)
+	return cmp.Or(d.fleet.setReplicas(d.fleet.except(r)), err)
 }
 
 // step stops or starts some replicas under load. It then waits until they are ready, and until
 // every key is served.
 func (d *deployment) step(ctx context.Context, changing []Replica, change func(*attempt) error) (err error) {
-	t := &attempt{aimer: d.aimer, scenario: d.scenario, keys: d.keys, victim: changing[0], others: d.except(changing[0])}
+	t := d.aimer.newAttempt(d.scenario, d.keys)
+	t.aimAt(changing[0])
 	defer func() { err = cmp.Or(t.finish(ctx), err) }()
-	replicas, gap := d.replicas, d.ttl/50
-	defer background(ctx, func(ctx context.Context) { d.readEverywhere(ctx, d.keys, replicas) })()
-	t.stream(ctx, d.balance(t.victim, d.impact), d.keys, replicas[:1], gap)
+	replicas, gap := d.fleet.replicas, d.aimer.ttl/50
+	defer background(ctx, func(ctx context.Context) { d.workload.readEverywhere(ctx, d.aimer, d.keys, replicas) })()
+	t.stream(ctx, d.workload.balance(t.victim, d.impact), d.keys, replicas[:1], gap)
 	// These clients ignore that a replica is stopping. They start one after another, so that some
 	// request arrives in a replica's first and last moments.
 	for _, key := range d.keys {
 		if slices.Contains(d.writtenKeys(), key) {
-			t.stream(ctx, d.write, []string{key}, changing, gap)
+			t.stream(ctx, d.workload.write, []string{key}, changing, gap)
 		}
-		t.stream(ctx, d.read, []string{key}, changing, gap)
+		t.stream(ctx, d.workload.read, []string{key}, changing, gap)
 		nemesis.Sleep(ctx, retryWait/aimedKeys)
 	}
 	id := t.record(plan.Rollout, names(changing))
 	end := t.healOnce(id, func(context.Context) error { return nil })
 	err = change(t)
 	if errors.Is(err, errors.ErrUnsupported) {
-		d.faults.retract(id)
+		d.fleet.faults.retract(id)
 	}
 	if err != nil {
 		return err
 	}
-	if err := cmp.Or(d.awaitReady(ctx), end(ctx)); err != nil {
+	if err := cmp.Or(d.fleet.awaitReady(ctx), end(ctx)); err != nil {
 		return err
 	}
-	d.next = t.victim
-	if d.member(t.victim).stage.Load() == stopped {
-		d.next = t.others[0]
+	d.aimer.next = t.victim
+	if d.fleet.member(t.victim).stage.Load() == stopped {
+		d.aimer.next = t.others[0]
 	}
 	nemesis.Sleep(ctx, landingTime)
-	return d.serve(ctx, d.write, d.keys, d.next)
+	return d.workload.awaitServed(ctx, d.aimer, d.keys, d.aimer.next)
 }
 
 // writtenKeys returns the keys that clients write through a stopping or starting replica: half of
@@ -200,9 +209,9 @@ func (d *deployment) shutDown(ctx context.Context, t *attempt) error {
 		}
 	}
 	written, twice := d.writtenKeys(), []Replica{t.victim, t.victim}
-	direct := t.stream(ctx, t.write, written, twice, 0)
-	untilSignal := t.stream(ctx, t.write, d.keys[len(written):], twice, 0) // every key has writes in flight at the signal
-	rivals := t.stream(ctx, t.write, t.keys, t.others, 0)
+	direct := t.stream(ctx, t.workload.write, written, twice, 0)
+	untilSignal := t.stream(ctx, t.workload.write, d.keys[len(written):], twice, 0) // every key has writes in flight at the signal
+	rivals := t.stream(ctx, t.workload.write, t.keys, t.others, 0)
 	nemesis.Sleep(ctx, burstTime)
 	if len(written) == 0 {
 		untilSignal.stop() // no later write may tell this replica that it has lost a key
@@ -210,14 +219,14 @@ func (d *deployment) shutDown(ctx context.Context, t *attempt) error {
 	time.AfterFunc(stepDelay/4, untilSignal.stop)
 	time.AfterFunc(t.ttl/8, direct.stop)
 	time.AfterFunc(t.ttl/8, rivals.stop)
-	done := t.waiting(t.victim.Name+" to exit", t.cfg.Grace)
-	killed, err := t.terminate(ctx, t.victim)
+	done := t.fleet.waiting(t.victim.Name+" to exit", t.cfg.Grace)
+	killed, err := t.fleet.terminate(ctx, t.victim)
 	done()
 	if err == nil {
 		d.impact.stopped++
 	}
 	if killed && ctx.Err() == nil {
-		t.Record(history.Event{Kind: history.Note, F: history.Measured, Node: t.victim.Name,
+		t.rec.write(history.Event{Kind: history.Note, F: history.Measured, Node: t.victim.Name,
 			Msg: fmt.Sprintf("%s: %s had to be killed, because it still ran %v after SIGTERM", t.scenario, t.victim.Name, t.cfg.Grace)})
 	}
 	return errors.Join(err, undelay(ctx))
@@ -235,7 +244,7 @@ func minority(replicas []Replica) []Replica {
 // renamed returns the plan with the current replicas in the place of those that they have replaced.
 func (a *Arena) renamed(p *plan.Plan) *plan.Plan {
 	current := make(map[string]string)
-	for i, r := range a.replicas {
+	for i, r := range a.fleet.replicas {
 		current[plan.ReplicaName(i)] = r.Name
 	}
 	out := *p

@@ -99,10 +99,10 @@ func (l *faultLog) end(id uint64) (idle bool) {
 func (s *target) Record(e history.Event) {
 	switch {
 	case e.Kind == history.Fault && (&plan.Fault{Kind: e.F}).OfLinks():
-		s.faults.begin(&fault{Event: e, traffic: s.watchLinks(e.Targets)})
+		s.fleet.faults.begin(&fault{Event: e, traffic: s.fleet.watchLinks(e.Targets)})
 	case e.Kind == history.Fault:
-		s.faults.begin(&fault{Event: e})
-	case e.Kind == history.Heal && s.faults.end(e.ID):
+		s.fleet.faults.begin(&fault{Event: e})
+	case e.Kind == history.Heal && s.fleet.faults.end(e.ID):
 		e.Msg = history.NoConnection
 	}
 	s.rec.write(e)
@@ -110,14 +110,14 @@ func (s *target) Record(e history.Event) {
 
 // watchLinks returns a function that reports whether any of the links has had a connection since,
 // and whether an unidentified caller has sent data to one of their ends.
-func (a *Arena) watchLinks(links []string) func() (relayed, anonymous bool) {
+func (s *supervisor) watchLinks(links []string) func() (relayed, anonymous bool) {
 	var watches []func() bool
 	before := make(map[*member]int64)
 	for _, link := range links {
 		from, to, _ := plan.Ends(link)
-		watches = append(watches, a.relays.Watch(from, to))
-		if a.cfg.Relays[from] == "" && a.cfg.Relays[to] == "" {
-			m := a.member(Replica{Name: to})
+		watches = append(watches, s.relays.Watch(from, to))
+		if s.cfg.Relays[from] == "" && s.cfg.Relays[to] == "" {
+			m := s.member(Replica{Name: to})
 			before[m] = m.anonymous.Load()
 		}
 	}
@@ -139,7 +139,7 @@ func (a *Arena) noteMissedFaults(direct []string) {
 		})
 	}
 	hit, anonymous := false, 0
-	for _, f := range a.faults.all {
+	for _, f := range a.fleet.faults.all {
 		if f.bypassed {
 			anonymous++
 		}
@@ -150,7 +150,7 @@ func (a *Arena) noteMissedFaults(direct []string) {
 		}
 	}
 	if anonymous > 0 {
-		a.untested("%d network faults, which do not count: %s", anonymous, unidentified)
+		a.rec.untested("%d network faults, which do not count: %s", anonymous, unidentified)
 	}
 	if a.cfg.NeedsFault && !hit {
 		a.rec.write(history.Event{Kind: history.Note, F: history.Inconclusive, Msg: "none of the requested faults reached the service: " + strings.Join(a.cfg.Kinds, ", ")})

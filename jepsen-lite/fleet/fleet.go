@@ -257,24 +257,24 @@ const (
 )
 
 // addReplicas adds replicas with new names, addresses and directories, and does not start them.
-func (a *Arena) addReplicas(n int, upgraded bool) ([]Replica, error) {
-	replicas := slices.Clone(a.replicas)
+func (s *supervisor) addReplicas(n int, upgraded bool) ([]Replica, error) {
+	replicas := slices.Clone(s.replicas)
 	for range n {
-		r, err := a.makeReplica(plan.ReplicaName(a.created))
+		r, err := s.makeReplica(plan.ReplicaName(s.created))
 		if err != nil {
 			return nil, err
 		}
-		a.created++
+		s.created++
 		r.Upgraded = upgraded
 		replicas = append(replicas, r)
 	}
-	err := a.setReplicas(replicas)
+	err := s.setReplicas(replicas)
 	return replicas[len(replicas)-n:], err
 }
 
 // makeReplica creates a replica's directories and relays.
-func (a *Arena) makeReplica(name string) (r Replica, err error) {
-	c := a.cfg
+func (s *supervisor) makeReplica(name string) (r Replica, err error) {
+	c := s.cfg
 	r = Replica{
 		Name: name, Dir: filepath.Join(c.Dir, dataFolder, name), Shared: filepath.Join(c.Dir, sharedFolder),
 		Log: filepath.Join(c.Dir, logFolder, name+".log"), Relays: make(map[string]string),
@@ -288,20 +288,20 @@ func (a *Arena) makeReplica(name string) (r Replica, err error) {
 	if r.Listen, release, err = freeport.Take(c.Ports); err != nil {
 		return r, err
 	}
-	a.releases = append(a.releases, release)
-	a.relays.Place(name, r.Listen...)
-	m := a.member(r)
-	a.relays.Intercept("", name, func(string, []byte) { m.anonymous.Add(1) })
+	s.releases = append(s.releases, release)
+	s.relays.Place(name, r.Listen...)
+	m := s.member(r)
+	s.relays.Intercept("", name, func(string, []byte) { m.anonymous.Add(1) })
 	for port := range r.Listen {
-		front, err := a.relays.Front(name, port, func(caller, front netip.AddrPort) string { return a.identify(caller, front, name) })
+		front, err := s.relays.Front(name, port, func(caller, front netip.AddrPort) string { return s.identify(caller, front, name) })
 		if err != nil {
 			return r, err
 		}
 		r.Advertise = append(r.Advertise, front)
 	}
 	for server, addr := range c.Relays {
-		a.relays.Place(server, addr)
-		if r.Relays[server], err = a.relays.Address(name, server, 0); err != nil {
+		s.relays.Place(server, addr)
+		if r.Relays[server], err = s.relays.Address(name, server, 0); err != nil {
 			return r, err
 		}
 	}
@@ -309,33 +309,33 @@ func (a *Arena) makeReplica(name string) (r Replica, err error) {
 }
 
 // setReplicas makes a new slice the fleet. The replicas learn of it at their next start.
-func (a *Arena) setReplicas(replicas []Replica) error {
-	err := introduce(replicas, a.relays)
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.replicas = replicas
+func (s *supervisor) setReplicas(replicas []Replica) error {
+	err := introduce(replicas, s.relays)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.replicas = replicas
 	return err
 }
 
 // current returns the replicas for a goroutine that runs during a deployment.
-func (a *Arena) current() []Replica {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return a.replicas
+func (s *supervisor) current() []Replica {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.replicas
 }
 
 // setAside moves the directories that a failed start has left, so that this run starts empty.
-func (a *Arena) setAside() error {
-	if _, err := os.Stat(filepath.Join(a.cfg.Dir, dataFolder, plan.ReplicaName(0))); err != nil {
+func (s *supervisor) setAside() error {
+	if _, err := os.Stat(filepath.Join(s.cfg.Dir, dataFolder, plan.ReplicaName(0))); err != nil {
 		return nil
 	}
-	aside, err := os.MkdirTemp(a.cfg.Dir, "failed-start-")
+	aside, err := os.MkdirTemp(s.cfg.Dir, "failed-start-")
 	if err != nil {
 		return err
 	}
-	a.cfg.Logf("moving the data and logs of an earlier start to %s", aside)
+	s.cfg.Logf("moving the data and logs of an earlier start to %s", aside)
 	for _, name := range []string{sharedFolder, logFolder, dataFolder} {
-		if err := os.Rename(filepath.Join(a.cfg.Dir, name), filepath.Join(aside, name)); err != nil && !errors.Is(err, os.ErrNotExist) {
+		if err := os.Rename(filepath.Join(s.cfg.Dir, name), filepath.Join(aside, name)); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return err
 		}
 	}
@@ -363,4 +363,15 @@ func introduce(replicas []Replica, relays *relay.Net) error {
 		}
 	}
 	return nil
+}
+
+// named returns the replica of a name, which must exist.
+func (s *supervisor) named(name string) Replica {
+	replicas := s.current()
+	return replicas[slices.Index(names(replicas), name)]
+}
+
+// except returns all replicas but one.
+func (s *supervisor) except(r Replica) []Replica {
+	return slices.DeleteFunc(slices.Clone(s.replicas), func(other Replica) bool { return other.Name == r.Name })
 }

@@ -102,15 +102,15 @@ func (r *holdRecord) failure() error {
 func (m *aimer) noteHolds() {
 	switch r := &m.holds; {
 	case r.failure() != nil:
-		m.Record(history.Event{Kind: history.Note, F: history.NotAchieved, Msg: fmt.Sprintf(
+		m.rec.write(history.Event{Kind: history.Note, F: history.NotAchieved, Msg: fmt.Sprintf(
 			"%s: no write was held until after a takeover, so a missing epoch check would go unnoticed: %v. Use a less busy machine, or put the store behind --relay or Config.Relays",
 			plan.LateWrite, r.failure())})
 	case r.certain:
 	case len(r.at) > 0:
 		servers := slices.Compact(slices.Sorted(slices.Values(r.at)))
-		m.untested("a missing epoch check in other stores: messages were held only on their way to %s. If that is not your store, put it behind --relay or Config.Relays", strings.Join(servers, " and "))
+		m.rec.untested("a missing epoch check in other stores: messages were held only on their way to %s. If that is not your store, put it behind --relay or Config.Relays", strings.Join(servers, " and "))
 	case r.unsuited != nil:
-		m.untested("a missing epoch check in the store, except by chance: no write could be held (%v)", r.unsuited)
+		m.rec.untested("a missing epoch check in the store, except by chance: no write could be held (%v)", r.unsuited)
 	}
 }
 
@@ -120,7 +120,7 @@ func (m *aimer) noteHolds() {
 func (t *attempt) pauseMidWrite(ctx context.Context, forwarders []Replica) (resume nemesis.Heal, err error) {
 	var reasons []string
 	var ruledOut bool
-	for _, w := range []way{t.holds.first, (t.holds.first + 1) % inCluster, inCluster} {
+	for _, w := range []way{t.aimer.holds.first, (t.aimer.holds.first + 1) % inCluster, inCluster} {
 		if w == inProcess {
 			t.held, err = t.holdInProcess(ctx, forwarders)
 		} else {
@@ -141,7 +141,7 @@ func (t *attempt) pauseMidWrite(ctx context.Context, forwarders []Replica) (resu
 		t.held.err = inapplicable(strings.Join(reasons, "; "))
 	}
 	if len(t.held.files) == 0 {
-		if err := t.pause(ctx, t.victim); err != nil {
+		if err := t.fleet.pause(ctx, t.victim); err != nil {
 			return nil, fmt.Errorf("pause %s: %w", t.victim.Name, err)
 		}
 	}
@@ -149,7 +149,7 @@ func (t *attempt) pauseMidWrite(ctx context.Context, forwarders []Replica) (resu
 		if t.held.release != nil {
 			err = t.held.release(ctx)
 		}
-		return errors.Join(err, t.resume(ctx, t.victim))
+		return errors.Join(err, t.fleet.resume(ctx, t.victim))
 	}), nil
 }
 
@@ -189,7 +189,7 @@ func (t *attempt) holdInRelay(ctx context.Context, w way, forwarders []Replica) 
 	if len(h.conns) == 0 {
 		h.err = fmt.Errorf("the owner sent nothing to %s", strings.Join(h.at, " or "))
 	}
-	t.stream(ctx, t.write, t.busyKeys(), append([]Replica{t.victim}, forwarders...), 0)
+	t.stream(ctx, t.workload.write, t.busyKeys(), append([]Replica{t.victim}, forwarders...), 0)
 	nemesis.Sleep(ctx, underWay)
 	h.conns, h.keys = tr.caught()
 	h.certain = len(h.keys) > 0
@@ -234,9 +234,9 @@ func (t *attempt) expireSessions(ctx context.Context) (stop func() (dropped bool
 			}
 			id := t.record(plan.Reset, links([]string{t.victim.Name}, servers))
 			for _, server := range servers {
-				t.relays.Disconnect(t.victim.Name, server, spare)
+				t.fleet.relays.Disconnect(t.victim.Name, server, spare)
 			}
-			t.Record(history.Event{Kind: history.Heal, ID: id})
+			t.target.Record(history.Event{Kind: history.Heal, ID: id})
 			dropped = i > 0 && len(t.held.conns) > 0
 		}
 	})

@@ -15,7 +15,6 @@ import (
 
 	"example.com/tenure/jepsen-lite/history"
 	"example.com/tenure/jepsen-lite/plan"
-	"example.com/tenure/jepsen-lite/relay"
 )
 
 func TestHoldRecord(t *testing.T) {
@@ -34,7 +33,8 @@ func TestHoldRecord(t *testing.T) {
 		"slow pauses after a failure": {[]hold{failed, {err: inapplicable("slow pauses")}}, history.NotAchieved, "too slow"},
 		"no way applies":              {[]hold{{err: inapplicable("no ptrace")}}, history.Untested, "no ptrace"},
 	} {
-		m := &aimer{target: newTarget(&Arena{rec: newRecorder()})}
+		a, _ := testArena(Config{}, r1)
+		m := newAimer(a, new(plan.Plan))
 		for _, h := range c.holds {
 			m.holds.add(h)
 		}
@@ -90,12 +90,12 @@ func relayedAttempt(t *testing.T, servers ...string) (try *attempt, last func() 
 		}
 	}()
 	service := new(stepper)
-	a := &Arena{rec: newRecorder(), values: newCounter(), relays: relay.New(), kinds: []string{plan.Partition}}
-	a.cfg = Config{Adapter: service, Timeout: time.Minute, Relays: make(map[string]string)}
+	a, _ := testArena(Config{Adapter: service, Timeout: time.Minute, Relays: make(map[string]string)}, r1)
+	a.kinds = []string{plan.Partition}
 	for _, name := range slices.Backward(servers) {
 		a.cfg.Relays[name] = l.Addr().String()
-		a.relays.Place(name, l.Addr().String())
-		addr, _ := a.relays.Address("r1", name, 0)
+		a.fleet.relays.Place(name, l.Addr().String())
+		addr, _ := a.fleet.relays.Address("r1", name, 0)
 		if service.conn, err = net.Dial("tcp", addr); err != nil {
 			t.Fatal(err)
 		}
@@ -103,9 +103,9 @@ func relayedAttempt(t *testing.T, servers ...string) (try *attempt, last func() 
 			t.Fatal(err)
 		}
 	}
-	try = &attempt{aimer: &aimer{target: newTarget(a), ttl: time.Hour}, victim: Replica{Name: "r1"}, keys: []string{"k"}}
+	try = testAttempt(a, "", time.Hour, 0, "k")
 	t.Cleanup(func() {
-		if err := errors.Join(try.finish(context.Background()), a.relays.Close(), l.Close()); err != nil {
+		if err := errors.Join(try.finish(context.Background()), a.fleet.relays.Close(), l.Close()); err != nil {
 			t.Error(err)
 		}
 	})

@@ -35,11 +35,11 @@ func (t *attempt) busyKeys() []string {
 // first show that the replica does not forward to the victim. That ends after the lease's expiry,
 // because some services acquire a key only for a write.
 func (t *attempt) writeElsewhere(ctx context.Context, r Replica, key string) (Ack, error) {
-	if t.lists && slices.Contains(t.idle, key) && time.Since(t.hitAt) < t.ttl*5/4 {
-		_, err := t.read(ctx, r, key)
+	if t.traits.lists && slices.Contains(t.idle, key) && time.Since(t.hitAt) < t.ttl*5/4 {
+		_, err := t.workload.read(ctx, r, key)
 		if err != nil {
 			return Ack{}, err
 		}
 	}
-	return t.write(ctx, r, key)
+	return t.workload.write(ctx, r, key)
 }

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"example.com/tenure/jepsen-lite/plan"
-	"example.com/tenure/jepsen-lite/relay"
 )
 
 // A forwarding service sends every request to r1, until r1 has been paused for a TTL. It notes the
@@ -67,10 +66,9 @@ func TestPausedOwnerHasKeysWithoutAWrite(t *testing.T) {
 	for scenario, want := range map[string]int{plan.LateWrite: 4, plan.Overlap: 6} {
 		synctest.Test(t, func(t *testing.T) {
 			service := &forwarding{ttl: time.Second, waiting: make(map[string]bool), last: make(map[string]time.Time)}
-			a := &Arena{replicas: []Replica{{Name: "r1"}, {Name: "r2"}}, rec: newRecorder(), values: newCounter(), relays: relay.New(), lists: true, epochs: true}
-			a.cfg = Config{Adapter: service, Timeout: 4 * time.Second, Logf: t.Logf}
-			m := newAimer(a, &plan.Plan{TTL: plan.Duration(service.ttl), Available: plan.Duration(time.Minute)})
-			try := &attempt{aimer: m, scenario: scenario, victim: a.replicas[0], others: a.replicas[1:]}
+			a, q := testArena(Config{Adapter: service, Timeout: 4 * time.Second}, r1, r2)
+			q.lists, q.epochs = true, true
+			try := testAttempt(a, scenario, service.ttl, time.Minute)
 			for i := range 8 {
 				try.keys = append(try.keys, fmt.Sprint("k", i))
 			}

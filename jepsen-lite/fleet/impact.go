@@ -37,22 +37,22 @@ func (i *impact) String() string {
 // balance returns a write for one client per key, which chooses its own replica. A client starts at
 // first, and moves on when a request fails or its replica gets SIGTERM. Its requests count from its
 // first success, so a service that does not forward has no failures while its owners stay.
-func (a *Arena) balance(first Replica, total *impact) request {
+func (q *requests) balance(first Replica, total *impact) request {
 	type client struct {
 		at           int
 		acknowledged time.Time
 	}
-	replicas := a.replicas
+	replicas := q.fleet.replicas
 	clients := make(map[string]*client)
-	for _, key := range a.cfg.Keys {
+	for _, key := range q.cfg.Keys {
 		clients[key] = &client{at: slices.Index(names(replicas), first.Name)}
 	}
 	return func(ctx context.Context, _ Replica, key string) (Ack, error) {
 		c := clients[key]
-		for try := 0; try < len(replicas) && a.member(replicas[c.at]).stage.Load() != serving; try++ {
+		for try := 0; try < len(replicas) && q.fleet.member(replicas[c.at]).stage.Load() != serving; try++ {
 			c.at = (c.at + 1) % len(replicas)
 		}
-		ack, err := a.put(ctx, "balanced", replicas[c.at], key)
+		ack, err := q.put(ctx, "balanced", replicas[c.at], key)
 		if !c.acknowledged.IsZero() && ctx.Err() == nil {
 			total.add(time.Since(c.acknowledged), err)
 		}

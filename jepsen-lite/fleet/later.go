@@ -14,14 +14,14 @@ import (
 
 // findLostWork looks for scheduled work that a takeover has lost. It must precede the final
 // restart of all replicas, which can repair such a loss.
-func (a *Arena) findLostWork(ctx context.Context, p *plan.Plan) error {
+func (q *requests) findLostWork(ctx context.Context, a *Arena, p *plan.Plan) error {
 	m := newAimer(a, p)
-	if !m.awaitWork(ctx, a.replicas, a.rec.now()-a.cfg.Delay) || !slices.Contains(p.Aimed, plan.Crash) {
+	if !q.awaitWork(ctx, m, q.fleet.replicas, q.rec.now()-q.cfg.Delay) || !slices.Contains(p.Aimed, plan.Crash) {
 		return nil
 	}
 	err := m.run(ctx, history.LeftDown)
 	if errors.Is(err, errNotOwner) || errors.As(err, new(*unservedError)) {
-		a.untested("work that is pending when its owner stays down: %v", err)
+		q.rec.untested("work that is pending when its owner stays down: %v", err)
 	} else if err != nil && ctx.Err() == nil {
 		return err
 	}
@@ -29,17 +29,17 @@ func (a *Arena) findLostWork(ctx context.Context, p *plan.Plan) error {
 }
 
 // leftDown kills an owner with pending work, and does not restart it until the work has run.
-func (t *attempt) leftDown(ctx context.Context) error {
-	exclusive := t.stalled(ctx) // without epochs, only refusals show that the victim is an owner
+func (q *requests) leftDown(ctx context.Context, t *attempt) error {
+	exclusive := t.workload.stalled(ctx, t) // without epochs, only refusals show that the victim is an owner
 	t.noteEpochs()
 	if _, err := t.inject(ctx, plan.Fault{Kind: plan.KillHolder, Targets: []string{t.victim.Name}}); err != nil {
 		return err
 	}
-	wasOwner := t.epochs || len(exclusive) > 0 || len(t.stalled(ctx)) > 0
+	wasOwner := t.traits.epochs || len(exclusive) > 0 || len(t.workload.stalled(ctx, t)) > 0
 	if err := t.takeOver(ctx, t.keys, t.limit); err != nil {
 		return err
 	}
-	if complete := t.awaitWork(ctx, t.others, t.rec.now()); complete && !wasOwner && t.cfg.Delay <= t.limit {
+	if complete := q.awaitWork(ctx, t.aimer, t.others, t.rec.now()); complete && !wasOwner && t.cfg.Delay <= t.limit {
 		return errNotOwner // another replica may be the one that runs the work
 	}
 	return nil
@@ -48,14 +48,14 @@ func (t *attempt) leftDown(ctx context.Context) error {
 // awaitWork reads every key until it has the work that was acknowledged by a time, and
 // reports whether all have it. Otherwise the last read is late enough for the checker to
 // require that work.
-func (m *aimer) awaitWork(ctx context.Context, through []Replica, acknowledgedBy time.Duration) bool {
-	limit := max(0, acknowledgedBy+m.cfg.Delay-m.rec.now()) + m.limit + silence
-	defer m.waiting("the scheduled work to run", limit)()
-	end := m.rec.now() + limit - m.rec.stalled()
-	for keys := slices.Clone(m.cfg.Keys); ; {
-		overdue := m.rec.now() > end+m.rec.stalled()
-		persistAll(ctx, m.read, keys, through, m.ttl, m.ttl)
-		keys = slices.DeleteFunc(keys, func(key string) bool { return m.work.hasRun(key, acknowledgedBy) })
+func (q *requests) awaitWork(ctx context.Context, m *aimer, through []Replica, acknowledgedBy time.Duration) bool {
+	limit := max(0, acknowledgedBy+q.cfg.Delay-q.rec.now()) + m.limit + silence
+	defer q.fleet.waiting("the scheduled work to run", limit)()
+	end := q.rec.now() + limit - q.rec.stalled()
+	for keys := slices.Clone(q.cfg.Keys); ; {
+		overdue := q.rec.now() > end+q.rec.stalled()
+		persistAll(ctx, q.read, keys, through, m.ttl, m.ttl)
+		keys = slices.DeleteFunc(keys, func(key string) bool { return q.scheduled.hasRun(key, acknowledgedBy) })
 		if len(keys) == 0 || overdue || !nemesis.Sleep(ctx, m.ttl/4) {
 			return len(keys) == 0
 		}

@@ -31,9 +31,9 @@ type follower struct {
 	rec     *recorder
 
 	mu    sync.Mutex
-	tails map[string]*tail     // by replica
-	keys  map[string]*progress // by key
-	gaps  []time.Duration      // between a key's batches, since the last measurement began
+	tails map[string]*tail // by replica
+	byKey map[string]*progress
+	gaps  []time.Duration // between a key's batches, since the last measurement began
 }
 
 // A tail is the position in one log.
@@ -103,10 +103,10 @@ func (f *follower) scan(replica string, t *tail) {
 
 func (f *follower) note(e history.Event) {
 	const maxGaps = 100_000
-	p := f.keys[e.Key]
+	p := f.byKey[e.Key]
 	if p == nil {
 		p = &progress{seen: make(map[string]time.Duration)}
-		f.keys[e.Key] = p
+		f.byKey[e.Key] = p
 	}
 	if e.T != p.last.T {
 		p.batches++
@@ -154,7 +154,7 @@ func (t *tail) read() (lines []string) {
 func (f *follower) keysWhere(meets func(key string, p *progress) bool) (keys []string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	for key, p := range f.keys {
+	for key, p := range f.byKey {
 		if meets(key, p) {
 			keys = append(keys, key)
 		}
@@ -174,7 +174,7 @@ func (f *follower) measure(ctx context.Context, length time.Duration) (period ti
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	gaps := f.gaps
-	for _, p := range f.keys {
+	for _, p := range f.byKey {
 		batch = max(batch, p.lines/p.batches)
 	}
 	slices.Sort(gaps)

@@ -13,10 +13,11 @@ import (
 
 	"example.com/tenure/jepsen-lite/history"
 	"example.com/tenure/jepsen-lite/nemesis"
+	"example.com/tenure/jepsen-lite/relay"
 )
 
 // following runs a test in virtual time, with a function that appends to a followed log.
-func following(t *testing.T, pattern string, once bool, test func(a *Arena, r Replica, print func(string))) {
+func following(t *testing.T, pattern string, once bool, test func(w *worker, r Replica, print func(string))) {
 	r := Replica{Name: "r1", Log: filepath.Join(t.TempDir(), "log")}
 	log, err := os.Create(r.Log)
 	if err != nil {
@@ -24,28 +25,27 @@ func following(t *testing.T, pattern string, once bool, test func(a *Arena, r Re
 	}
 	defer log.Close()
 	synctest.Test(t, func(t *testing.T) {
-		a := &Arena{rec: newRecorder(), cfg: Config{Work: regexp.MustCompile(pattern), Once: once, TTL: 2 * time.Second, Start: time.Minute, Logf: func(string, ...any) {}}}
-		a.alive, a.fail = context.WithCancelCause(t.Context())
-		a.worker = a.followWorker()
-		defer a.worker.stop()
-		a.worker.begin(r)
-		test(a, r, func(text string) { log.WriteString(text) })
+		a := newArena(Config{Work: regexp.MustCompile(pattern), Once: once, TTL: 2 * time.Second, Start: time.Minute, Logf: func(string, ...any) {}}, relay.New(), newWorker)
+		w := a.workload.(*worker)
+		defer w.stop()
+		w.begin(r)
+		test(w, r, func(text string) { log.WriteString(text) })
 	})
 }
 
 // A piece of a line must not look like another job's ID.
 func TestOnlyWholeLinesCount(t *testing.T) {
-	following(t, `job (\d+)$`, true, func(a *Arena, r Replica, print func(string)) {
+	following(t, `job (\d+)$`, true, func(w *worker, r Replica, print func(string)) {
 		for _, text := range []string{"job 1\r\njob ", "2\nother\n", strings.Repeat("x", bufferSize) + "\njob 1", "\n", "job 3\njob 1"} {
 			print(text)
 			time.Sleep(2 * pollTime)
 		}
-		a.worker.begin(r) // the process was killed in mid-line
+		w.begin(r) // the process was killed in mid-line
 		print("\njob 4\n")
 		time.Sleep(2 * pollTime)
-		a.worker.stop()
+		w.stop()
 		var jobs []string
-		for _, e := range a.rec.early {
+		for _, e := range w.rec.early {
 			jobs = append(jobs, e.Req)
 		}
 		if got := strings.Join(jobs, " "); got != "1 2 3 4" {
@@ -55,15 +55,15 @@ func TestOnlyWholeLinesCount(t *testing.T) {
 }
 
 func TestOnePauseAtTheStartIsNoRareLine(t *testing.T) {
-	following(t, "job", false, func(a *Arena, _ Replica, print func(string)) {
+	following(t, "job", false, func(w *worker, _ Replica, print func(string)) {
 		print("job\n")
 		defer background(context.Background(), func(ctx context.Context) {
 			for wait := 3 * time.Second; nemesis.Sleep(ctx, wait); wait = 50 * time.Millisecond {
 				print("job\n")
 			}
 		})()
-		if err := a.studyWorker(context.Background()); err != nil || a.worker.period > 60*time.Millisecond {
-			t.Errorf("the period is %v, want 50ms (error %v)", a.worker.period, err)
+		if err := w.study(context.Background()); err != nil || w.period > 60*time.Millisecond {
+			t.Errorf("the period is %v, want 50ms (error %v)", w.period, err)
 		}
 	})
 }
@@ -84,7 +84,7 @@ func TestLinesThatProveNothingSayWhatToChange(t *testing.T) {
 		"another pattern":       {"invoice", false, 50 * time.Millisecond, 1, "compare the pattern with the logs"},
 		"IDs without --once":    {`job (\d+)`, false, 50 * time.Millisecond, 1, "pass --once"},
 	} {
-		following(t, c.pattern, c.once, func(a *Arena, _ Replica, print func(string)) {
+		following(t, c.pattern, c.once, func(w *worker, _ Replica, print func(string)) {
 			stop := background(context.Background(), func(ctx context.Context) {
 				for job := 0; nemesis.Sleep(ctx, c.period); {
 					var text strings.Builder
@@ -95,11 +95,11 @@ func TestLinesThatProveNothingSayWhatToChange(t *testing.T) {
 					print(text.String())
 				}
 			})
-			_ = a.studyWorker(context.Background())
+			_ = w.study(context.Background())
 			stop()
-			a.worker.stop()
+			w.stop()
 			var advice string
-			for _, e := range a.rec.early {
+			for _, e := range w.rec.early {
 				if e.F == history.Inconclusive {
 					advice += e.Msg
 				}

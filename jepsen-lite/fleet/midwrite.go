@@ -139,7 +139,7 @@ func showsJournal(ctx context.Context, dir string, period time.Duration) (found 
 // holdInProcess stops the victim's threads that are about to write. If that does not apply, it
 // pauses the victim repeatedly, until the shared directory shows an unfinished file.
 func (t *attempt) holdInProcess(ctx context.Context, forwarders []Replica) (hold, error) {
-	defer t.suspendReaders()() // the tracer would have to step through their system calls
+	defer t.aimer.suspendReaders()() // the tracer would have to step through their system calls
 	idle, before := listFiles(t.victim.Shared), directoryTimes(t.victim.Shared)
 	writers := t.burst(ctx, forwarders)
 	start, served := time.Now(), writers.successes.Load()
@@ -191,7 +191,7 @@ func (t *attempt) pauseAtNewFile(ctx context.Context, idle listing) (unfinished 
 		if took := time.Since(start); took > 2*t.ttl || took > t.ttl/4 && pauses >= minPauses {
 			break
 		}
-		if err := t.pause(ctx, t.victim); err != nil {
+		if err := t.fleet.pause(ctx, t.victim); err != nil {
 			return nil, err
 		}
 		nemesis.Sleep(ctx, stepTime)
@@ -200,7 +200,7 @@ func (t *attempt) pauseAtNewFile(ctx context.Context, idle listing) (unfinished 
 			return unfinished, nil
 		}
 		resumed := time.Now()
-		if err := t.resume(ctx, t.victim); err != nil {
+		if err := t.fleet.resume(ctx, t.victim); err != nil {
 			return nil, err
 		}
 		took := time.Since(resumed)
@@ -220,7 +220,8 @@ func (t *attempt) pauseAtNewFile(ctx context.Context, idle listing) (unfinished 
 // holdThreads stops a replica's threads that are about to write, if the harness has started
 // its processes.
 func (t *attempt) holdThreads(r Replica, hasFiles bool, attached func()) (h hold) {
-	target := procs.Target{Processes: t.processesOf(r.Name), Dir: r.Dir, Limit: t.ttl / 2, IsWrite: t.values.appearIn, Attached: attached}
+	isWrite := func(message []byte) bool { return t.workload.keyIn(message) != "" }
+	target := procs.Target{Processes: t.fleet.processesOf(r.Name), Dir: r.Dir, Limit: t.ttl / 2, IsWrite: isWrite, Attached: attached}
 	if hasFiles {
 		target.Shared = r.Shared
 	}

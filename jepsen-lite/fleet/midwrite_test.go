@@ -43,7 +43,8 @@ func TestPauseAtNewFile(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				dir, pauses, arena := t.TempDir(), 0, new(Arena)
+				dir, pauses := t.TempDir(), 0
+				arena, _ := testArena(Config{}, Replica{Shared: dir})
 				temporary := filepath.Join(dir, "temporary")
 				write := func(path, content string) {
 					if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
@@ -67,7 +68,7 @@ func TestPauseAtNewFile(t *testing.T) {
 						time.AfterFunc(c.writeTakes, func() { os.Remove(temporary) })
 					}
 				}}
-				a := &attempt{aimer: &aimer{target: newTarget(arena), ttl: ttl}, victim: Replica{Shared: dir}}
+				a := testAttempt(arena, "", ttl, 0)
 				start := time.Now()
 				files, err := a.pauseAtNewFile(t.Context(), listing{filepath.Join(dir, "k1"): false})
 				paused := len(files) > 0

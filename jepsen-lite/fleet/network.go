@@ -22,7 +22,7 @@ const electionTime = 3 * time.Second
 // servers returns the names of the relays that the victim has dialed. Any of them may hold
 // the lock, the data, or both.
 func (t *attempt) servers() []string {
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(t.cfg.Relays)), func(name string) bool { return !t.relays.Dialed(t.victim.Name, name) })
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(t.cfg.Relays)), func(name string) bool { return !t.fleet.relays.Dialed(t.victim.Name, name) })
 }
 
 // lockServers returns the sets of servers that lateRenewal cuts off in turn. An owner that
@@ -30,7 +30,7 @@ func (t *attempt) servers() []string {
 // that could be only a store is spared once.
 func (t *attempt) lockServers() [][]string {
 	servers := t.servers()
-	hasPeers := len(t.peerLinks(t.replicas)) > 0
+	hasPeers := len(t.fleet.peerLinks(t.fleet.replicas)) > 0
 	switch {
 	case slices.Contains(servers, plan.ClusterRelay):
 		return [][]string{{plan.ClusterRelay}}
@@ -62,7 +62,7 @@ func (t *attempt) lateRenewal(ctx context.Context) (result error) {
 		if i == 0 || err == nil {
 			result = err
 		}
-		if err == nil && len(servers) == 0 && t.epochs {
+		if err == nil && len(servers) == 0 && t.traits.epochs {
 			break // the peers hold the leases
 		}
 	}
@@ -84,10 +84,10 @@ func (t *attempt) isolate(ctx context.Context, from []string) error {
 		return err
 	}
 	arrived := time.Now().Add(t.ttl / 3) // the delayed responses
-	t.stream(ctx, t.read, t.keys, []Replica{t.victim}, t.ttl/50)
-	owned := t.stalled(ctx)
+	t.stream(ctx, t.workload.read, t.keys, []Replica{t.victim}, t.ttl/50)
+	owned := t.workload.stalled(ctx, t)
 	limit := 2*t.ttl + time.Second // short, because there is no takeover if renewals bypass the relays
-	if len(owned) > 0 && len(t.peerLinks(t.replicas)) > 0 {
+	if len(owned) > 0 && len(t.fleet.peerLinks(t.fleet.replicas)) > 0 {
 		// The victim must not learn of its successor from its peers, which may first need an election.
 		nemesis.Sleep(ctx, time.Until(arrived))
 		if _, err := t.inject(ctx, plan.Fault{Kind: plan.Partition, Targets: links(names(t.others), self)}); err != nil {
@@ -115,12 +115,12 @@ func (t *attempt) lostResponse(ctx context.Context) error {
 		held := time.Now()
 		nemesis.Sleep(ctx, burstTime) // for the store to apply the writes
 		writers.stop()
-		onlyForwards := !t.epochs && writers.flowsSince(held)
+		onlyForwards := !t.traits.epochs && writers.flowsSince(held)
 		if err := t.reset(ctx, t.servers()); err != nil {
 			return err
 		}
 		if onlyForwards {
-			t.victim = t.replicas[round%len(t.replicas)]
+			t.victim = t.fleet.replicas[round%len(t.fleet.replicas)]
 		} else {
 			lost++
 		}
@@ -156,7 +156,7 @@ func (t *attempt) holdResponses(ctx context.Context, atValue bool) (*stream, err
 	if atValue {
 		t.trapAfterWrite(links(self, servers), links(servers, self)).closeWithin(ctx, t.recognitionTime())
 	} else {
-		nemesis.Sleep(ctx, time.Duration(t.rng.Int64N(int64(4*stepDelay))))
+		nemesis.Sleep(ctx, time.Duration(t.aimer.rng.Int64N(int64(4*stepDelay))))
 		t.setTrap(links(servers, self)).close()
 	}
 	return writers, nil
@@ -168,18 +168,16 @@ func (t *attempt) lostSession(ctx context.Context) error {
 	t.contest(ctx) // already, because the owner may notice soon
 	_, err := t.inject(ctx, plan.Fault{Kind: plan.HalfOpen, Targets: links([]string{t.victim.Name}, t.servers())})
 	nemesis.Sleep(ctx, t.ttl/2)
-	if t.worker != nil {
-		t.worker.observe(ctx)
-	} else if err == nil && !t.epochs {
-		return errNotOwner // nothing shows whether it was, so each replica has its turn
+	if err != nil {
+		return err
 	}
-	return err
+	return t.workload.watchRivals(ctx)
 }
 
 // contest keeps reading from the victim, and writing through the other replicas.
 func (t *attempt) contest(ctx context.Context) {
-	t.stream(ctx, t.read, t.keys, []Replica{t.victim}, t.ttl/50)
-	t.stream(ctx, t.write, t.keys, t.others, t.ttl/40)
+	t.stream(ctx, t.workload.read, t.keys, []Replica{t.victim}, t.ttl/50)
+	t.stream(ctx, t.workload.write, t.keys, t.others, t.ttl/40)
 }
 
 // reset breaks the victim's connections to some hosts.
@@ -196,11 +194,10 @@ func (t *attempt) aimAgain(ctx context.Context) error {
 	if err := t.finish(ctx); err != nil {
 		return err
 	}
-	if err := t.verify(ctx, t.keys, t.victim); err != nil {
+	if err := t.workload.verify(ctx, t.aimer, t.keys, t.victim); err != nil {
 		return err
 	}
-	t.victim = t.replicas[t.likelyOwner(t.replicas, t.keys)]
-	t.others = t.except(t.victim)
+	t.aimAt(t.fleet.replicas[t.aimer.likelyOwner(t.fleet.replicas, t.keys)])
 	t.chooseIdleKeys()
 	return nil
 }

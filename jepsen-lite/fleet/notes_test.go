@@ -24,7 +24,8 @@ func TestUntestedRetries(t *testing.T) {
 		{Config{Relays: map[string]string{plan.ClusterRelay: ""}}, "broken connections", true},
 		{Config{Relays: map[string]string{"db": ""}}, "broken connections", false},
 	} {
-		a := &Arena{cfg: c.config, rec: newRecorder()}
+		a, service := testArena(c.config)
+		service.describe(new(history.Terms))
 		a.noteUntested(new(plan.Plan))
 		if got := slices.ContainsFunc(a.rec.early, func(e history.Event) bool { return strings.Contains(e.Msg, c.note) }); got != c.want {
 			t.Errorf("model %q, relays %v: noted %q: got %v, want %v", c.config.Model, c.config.Relays, c.note, got, c.want)

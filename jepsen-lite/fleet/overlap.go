@@ -14,7 +14,7 @@ import (
 // shows when the takeover is possible. The others then start one step apart, so that some are
 // also between two earlier steps, such as a read and a seal.
 func (t *attempt) overlap(ctx context.Context) error {
-	defer t.suspendReaders()() // a read, like a forwarded write, would open the keys too early
+	defer t.aimer.suspendReaders()() // a read, like a forwarded write, would open the keys too early
 	resume, owned, err := t.freeze(ctx, nil)
 	if err != nil {
 		return err
@@ -47,7 +47,7 @@ func (t *attempt) overlap(ctx context.Context) error {
 	err = t.wake(ctx, resume)
 	// The old owner may not acknowledge its write. Then only a read before the successor's write shows it.
 	steps.release()
-	persistAll(ctx, t.read, owned, append([]Replica{t.victim}, t.others...), t.ttl/2, t.ttl/4)
+	persistAll(ctx, t.workload.read, owned, append([]Replica{t.victim}, t.others...), t.ttl/2, t.ttl/4)
 	return err
 }
 
@@ -67,9 +67,9 @@ func (t *attempt) awaitSuccessor(ctx context.Context, key string, tr *trap) (suc
 	probe := func(waiting context.Context, r Replica, key string) (Ack, error) {
 		var ack Ack
 		returned := make(chan error, 1)
-		t.asking.Go(func() {
+		t.fleet.asking.Go(func() {
 			var err error
-			ack, err = t.write(ctx, r, key)
+			ack, err = t.workload.write(ctx, r, key)
 			returned <- err
 		})
 		for waiting.Err() == nil {
@@ -93,7 +93,7 @@ func (t *attempt) awaitSuccessor(ctx context.Context, key string, tr *trap) (suc
 func (t *attempt) pauseSuccessor(ctx context.Context, opened success, keys []string) error {
 	open := sync.OnceFunc(func() {
 		for _, key := range keys {
-			t.stream(ctx, t.write, []string{key}, []Replica{opened.through}, t.limit)
+			t.stream(ctx, t.workload.write, []string{key}, []Replica{opened.through}, t.limit)
 			nemesis.Sleep(ctx, min(opened.took, t.ttl/2)/time.Duration(len(keys)+1))
 		}
 	})

@@ -18,8 +18,8 @@ const unidentified = "callers of an advertised address were not identified as re
 	"jepsen-lite has started as its own user, and connections that stay open until the peer responds. Otherwise use {dial} or Peer.Dial"
 
 // processesOf returns all processes of a replica, or nil unless the harness has started them.
-func (a *Arena) processesOf(name string) procs.IDs {
-	switch adapter := a.cfg.Adapter.(type) {
+func (s *supervisor) processesOf(name string) procs.IDs {
+	switch adapter := s.cfg.Adapter.(type) {
 	case interface{ processes(string) procs.IDs }: // it embeds Processes
 		return adapter.processes(name)
 	case interface{ AllProcesses(string) procs.IDs }: // the command's
@@ -28,11 +28,11 @@ func (a *Arena) processesOf(name string) procs.IDs {
 	return nil
 }
 
-// socketOwners returns the replica of each socket. Call it through a.sockets.
-func (a *Arena) socketOwners() map[procs.Socket]string {
+// socketOwners returns the replica of each socket. Call it through s.sockets.
+func (s *supervisor) socketOwners() map[procs.Socket]string {
 	owners := make(map[procs.Socket]string)
-	for _, r := range a.current() {
-		for socket := range a.processesOf(r.Name).Sockets() {
+	for _, r := range s.current() {
+		for socket := range s.processesOf(r.Name).Sockets() {
 			owners[socket] = r.Name
 		}
 	}
@@ -50,9 +50,9 @@ const clientsHost = "(clients)"
 //
 // A caller that has already closed its socket, as after a timeout or a kill, can be any replica. Its
 // message must not bypass a partition, so it is assigned to a blocked link if there is one.
-func (a *Arena) identify(caller, front netip.AddrPort, to string) string {
+func (s *supervisor) identify(caller, front netip.AddrPort, to string) string {
 	socket := procs.FindSocket(caller, front)
-	if name := a.sockets()[socket]; name != "" {
+	if name := s.sockets()[socket]; name != "" {
 		return name
 	}
 	if ownSockets()[socket] {
@@ -61,8 +61,8 @@ func (a *Arena) identify(caller, front netip.AddrPort, to string) string {
 	if now := procs.FindSocket(caller, front); now != "" && now != "0" {
 		return ""
 	}
-	for _, from := range a.faults.blockedTo(to) {
-		if a.cfg.Relays[from] == "" && (a.relays.Dialed(from, to) || a.relays.Dialed(to, from)) {
+	for _, from := range s.faults.blockedTo(to) {
+		if s.cfg.Relays[from] == "" && (s.relays.Dialed(from, to) || s.relays.Dialed(to, from)) {
 			return from
 		}
 	}
@@ -70,19 +70,19 @@ func (a *Arena) identify(caller, front netip.AddrPort, to string) string {
 }
 
 // peerLinks returns the links between some replicas on which a relay has carried a connection.
-func (a *Arena) peerLinks(among []Replica) []string {
+func (s *supervisor) peerLinks(among []Replica) []string {
 	return slices.DeleteFunc(links(names(among), names(among)), func(link string) bool {
 		from, to, _ := plan.Ends(link)
-		return from == to || !a.relays.Dialed(from, to) && !a.relays.Dialed(to, from)
+		return from == to || !s.relays.Dialed(from, to) && !s.relays.Dialed(to, from)
 	})
 }
 
 // directLinks returns the links between replicas that have a connection without a relay, as in
 // "r1>r2 ({addr2})".
-func (a *Arena) directLinks(replicas []Replica) (direct []string) {
+func (s *supervisor) directLinks(replicas []Replica) (direct []string) {
 	owners := make(map[procs.Socket]Replica)
 	for _, r := range replicas {
-		for socket := range a.processesOf(r.Name).Sockets() {
+		for socket := range s.processesOf(r.Name).Sockets() {
 			owners[socket] = r
 		}
 	}
@@ -122,11 +122,11 @@ func (a *Arena) noteUncutLinks(direct []string) {
 	switch {
 	case len(direct) > 0:
 		slices.Sort(direct)
-		a.untested("partitions of the links %s: the replicas connect directly. To cut these links, %s", strings.Join(slices.Compact(direct), ", "), fix)
-	case len(a.replicas) < 2 || len(a.peerLinks(a.replicas)) > 0:
-	case slices.ContainsFunc(a.replicas, func(r Replica) bool { return a.relays.Dialed("", r.Name) }):
-		a.untested("partitions between replicas: %s", unidentified)
+		a.rec.untested("partitions of the links %s: the replicas connect directly. To cut these links, %s", strings.Join(slices.Compact(direct), ", "), fix)
+	case len(a.fleet.replicas) < 2 || len(a.fleet.peerLinks(a.fleet.replicas)) > 0:
+	case slices.ContainsFunc(a.fleet.replicas, func(r Replica) bool { return a.fleet.relays.Dialed("", r.Name) }):
+		a.rec.untested("partitions between replicas: %s", unidentified)
 	default:
-		a.untested("partitions between replicas: none connected to another through a relay. If they talk to each other, %s", fix)
+		a.rec.untested("partitions between replicas: none connected to another through a relay. If they talk to each other, %s", fix)
 	}
 }

@@ -11,10 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"example.com/tenure/internal/procs"
 	"example.com/tenure/jepsen-lite/history"
 	"example.com/tenure/jepsen-lite/plan"
-	"example.com/tenure/jepsen-lite/relay"
 )
 
 const envListen, envDial, envMessage = "PEER_LISTEN", "PEER_DIAL", "PEER_MESSAGE"
@@ -66,16 +64,15 @@ func TestLinksBetweenPeers(t *testing.T) {
 		cmd.Env = append(os.Environ(), envListen+"="+r.Listen[0], envDial+"="+dial)
 		return cmd
 	}
-	a := &Arena{cfg: Config{Adapter: adapter, Replicas: 3, Ports: 1, Dir: t.TempDir()}, relays: relay.New(), rec: newRecorder()}
-	defer a.relays.Close()
-	a.sockets = procs.Share(a.socketOwners)
-	if _, err := a.addReplicas(3, false); err != nil {
+	a, _ := testArena(Config{Adapter: adapter, Replicas: 3, Ports: 1, Dir: t.TempDir()})
+	defer a.fleet.relays.Close()
+	if _, err := a.fleet.addReplicas(3, false); err != nil {
 		t.Fatal(err)
 	}
-	for _, release := range a.releases {
+	for _, release := range a.fleet.releases {
 		defer release()
 	}
-	for _, r := range a.replicas {
+	for _, r := range a.fleet.replicas {
 		if err := adapter.Start(t.Context(), r); err != nil {
 			t.Fatal(err)
 		}
@@ -83,12 +80,12 @@ func TestLinksBetweenPeers(t *testing.T) {
 	}
 	const want = "[r1>r2 r2>r1] [r3>r1 ({addr})]"
 	for got, start := "", time.Now(); got != want; time.Sleep(retryWait) {
-		got = fmt.Sprint(a.peerLinks(a.replicas), a.directLinks(a.replicas))
+		got = fmt.Sprint(a.fleet.peerLinks(a.fleet.replicas), a.fleet.directLinks(a.fleet.replicas))
 		if time.Since(start) > time.Minute {
 			t.Fatalf("the relayed and the direct links are %s, want %s", got, want)
 		}
 	}
-	try := &attempt{aimer: &aimer{target: newTarget(a)}}
+	try := testAttempt(a, "", 0, 0)
 	for link, idle := range map[string]bool{"r1>r2": false, "r3>r2": true, "r3>r1": true} {
 		a.rec.early = nil
 		heal, err := try.inject(t.Context(), plan.Fault{Kind: plan.Partition, Targets: []string{link}})
@@ -114,18 +111,18 @@ func TestLinksBetweenPeers(t *testing.T) {
 		"an unidentified message": {links: []string{"r1>r2"}, caller: true, message: "alive"},
 		"an unidentified probe":   {links: []string{"r1>r2"}, caller: true, counts: true},
 	} {
-		a.rec.early, a.faults.all = nil, nil
+		a.rec.early, a.fleet.faults.all = nil, nil
 		heal, err := try.inject(t.Context(), plan.Fault{Kind: plan.Partition, Targets: c.links})
 		if err != nil {
 			t.Fatal(err)
 		}
 		if c.caller {
-			callAndExit(t, a, a.replicas[1], c.message)
+			callAndExit(t, a, a.fleet.replicas[1], c.message)
 		}
 		if err := heal(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		a.noteMissedFaults(a.directLinks(a.replicas))
+		a.noteMissedFaults(a.fleet.directLinks(a.fleet.replicas))
 		notes := make(map[string]string)
 		for _, e := range a.rec.early {
 			notes[e.F] += e.Msg + "\n"
@@ -136,13 +133,13 @@ func TestLinksBetweenPeers(t *testing.T) {
 	}
 
 	// On a busy machine, a replica can give up a request before the relay has identified it.
-	conn, err := net.Dial("tcp", a.replicas[1].Advertise[0])
+	conn, err := net.Dial("tcp", a.fleet.replicas[1].Advertise[0])
 	if err != nil {
 		t.Fatal(err)
 	}
 	conn.Close()
 	identify := func() string {
-		return a.identify(conn.LocalAddr().(*net.TCPAddr).AddrPort(), conn.RemoteAddr().(*net.TCPAddr).AddrPort(), "r2")
+		return a.fleet.identify(conn.LocalAddr().(*net.TCPAddr).AddrPort(), conn.RemoteAddr().(*net.TCPAddr).AddrPort(), "r2")
 	}
 	unblocked := identify()
 	injectFault(try.target, plan.Partition, "r1>r2")
@@ -153,9 +150,9 @@ func TestLinksBetweenPeers(t *testing.T) {
 
 // callAndExit lets another process connect to a replica's advertised address, and waits until the relay has noticed.
 func callAndExit(t *testing.T, a *Arena, r Replica, message string) {
-	noticed := a.relays.Made
+	noticed := a.fleet.relays.Made
 	if message != "" {
-		noticed = a.member(r).anonymous.Load
+		noticed = a.fleet.member(r).anonymous.Load
 	}
 	before := noticed()
 	cmd := exec.Command(os.Args[0])

@@ -41,11 +41,11 @@ func (a *Arena) preparePower() {
 
 // cutPower kills a replica, and removes the unsynced data in its own directory.
 func (a *Arena) cutPower(ctx context.Context, r Replica) error {
-	_ = a.pause(ctx, r) // so that it opens no further file; it may be paused already
+	_ = a.fleet.pause(ctx, r) // so that it opens no further file; it may be paused already
 	time.Sleep(stepTime)
-	appended := unsynced.AppendedBy(a.processesOf(r.Name))
-	if err := a.kill(ctx, r); err != nil {
-		_ = a.resume(ctx, r) // the adapter may be unable to kill
+	appended := unsynced.AppendedBy(a.fleet.processesOf(r.Name))
+	if err := a.fleet.kill(ctx, r); err != nil {
+		_ = a.fleet.resume(ctx, r) // the adapter may be unable to kill
 		return err
 	}
 	a.power.mu.Lock()
@@ -77,66 +77,81 @@ func (a *Arena) dropUnsynced(dir string, appended []fs.FileInfo) {
 
 // powerLoss kills all replicas under writes, so that the shared directory also loses its unsynced data.
 func (m *aimer) powerLoss(ctx context.Context) error {
-	if m.power == nil {
+	if m.arena.power == nil {
 		return nil
 	}
-	t := &attempt{aimer: m, scenario: plan.PowerLoss, keys: m.someKeys()}
-	defer background(ctx, func(ctx context.Context) { m.readEverywhere(ctx, t.keys, m.replicas) })()
-	if err := m.awaitReady(ctx); err != nil {
+	t := m.newAttempt(plan.PowerLoss, m.someKeys())
+	defer background(ctx, func(ctx context.Context) { m.workload.readEverywhere(ctx, m, t.keys, m.fleet.replicas) })()
+	if err := m.fleet.awaitReady(ctx); err != nil {
 		return err
 	}
-	if err := m.serve(ctx, m.write, t.keys, m.next); err != nil {
+	if err := m.workload.awaitServed(ctx, m, t.keys, m.next); err != nil {
 		return err
 	}
-	exposed := t.writeUnsynced(ctx)
-	_, err := t.inject(ctx, plan.Fault{Kind: plan.KillHolder, Targets: names(m.replicas)})
+	exposed := m.workload.writeUnsynced(ctx, t)
+	_, err := t.inject(ctx, plan.Fault{Kind: plan.KillHolder, Targets: names(m.fleet.replicas)})
 	t.stopStreams()
 	if err == nil {
-		m.power.tested = m.power.tested || exposed && !m.power.disk.Flushed()
+		m.arena.power.tested = m.arena.power.tested || exposed && !m.arena.power.disk.Flushed()
 		var appended []fs.FileInfo
-		for _, r := range m.replicas {
-			appended = append(appended, m.power.appended[r.Name]...)
+		for _, r := range m.fleet.replicas {
+			appended = append(appended, m.arena.power.appended[r.Name]...)
 		}
-		m.dropUnsynced(sharedFolder, appended)
+		m.arena.dropUnsynced(sharedFolder, appended)
 	}
-	if err := cmp.Or(err, t.finish(ctx), m.awaitReady(ctx)); err != nil {
+	if err := cmp.Or(err, t.finish(ctx), m.fleet.awaitReady(ctx)); err != nil {
 		return err
 	}
-	return m.verify(ctx, t.keys, m.next)
+	return m.workload.verify(ctx, m, t.keys, m.next)
 }
 
 // writeUnsynced writes until a service that does not sync would have something to lose. One that syncs
 // on a timer has that only for a moment, after a file has outgrown its last block. The result is false
 // if a flush may have saved all data.
-func (t *attempt) writeUnsynced(ctx context.Context) (exposed bool) {
-	t.stream(ctx, t.write, t.keys, t.replicas, t.ttl/10)
-	busy := t.stream(ctx, t.write, t.keys[:min(1, len(t.keys))], slices.Repeat(t.replicas, directWriters), 0)
-	start, marked := time.Now(), time.Now()
+func (*requests) writeUnsynced(ctx context.Context, t *attempt) (exposed bool) {
+	power := t.arena.power
+	t.stream(ctx, t.workload.write, t.keys, t.fleet.replicas, t.ttl/10)
+	busy := t.stream(ctx, t.workload.write, t.keys[:min(1, len(t.keys))], slices.Repeat(t.fleet.replicas, directWriters), 0)
+	start := time.Now()
 	var beforeMark int64
 	var earlier, previous []string // the growing files in the last two rounds
 	until(ctx, t.limit, func() bool {
-		if t.power.disk.Flushed() {
-			_ = t.power.disk.Mark() // otherwise it still counts as flushed
-			t.power.flushed = true
+		if power.markIfFlushed() {
 			beforeMark = busy.successes.Load()
-			marked = time.Now()
 		}
 		writes := busy.successes.Load() - beforeMark
-		if t.worker != nil {
-			exposed = time.Since(marked) > t.ttl
-			return exposed
-		}
-		exposed = !t.power.flushed || writes >= blockWrites
-		growing := append(t.power.disk.Growing(dataFolder), t.power.disk.Growing(sharedFolder)...)
+		exposed = !power.flushed || writes >= blockWrites
+		growing := append(power.disk.Growing(dataFolder), power.disk.Growing(sharedFolder)...)
 		outgrown := slices.ContainsFunc(growing, func(path string) bool { return slices.Contains(previous, path) && !slices.Contains(earlier, path) })
 		earlier, previous = previous, growing
 		due := outgrown && time.Since(start) > t.ttl/2 || writes >= 2*blockWrites && time.Since(start) > t.ttl*3/2 || time.Since(start) > t.limit/2
-		return due && (exposed || t.power.tested)
+		return due && (exposed || power.tested)
 	})
-	if t.worker == nil && busy.successes.Load() < blockWrites && time.Since(start) > t.limit/2 {
-		t.untested("small unsynced appends: the service acknowledged fewer than %d writes to one key before a power failure, which may not fill a block", blockWrites)
+	if busy.successes.Load() < blockWrites && time.Since(start) > t.limit/2 {
+		t.rec.untested("small unsynced appends: the service acknowledged fewer than %d writes to one key before a power failure, which may not fill a block", blockWrites)
 	}
 	return exposed
+}
+
+// writeUnsynced lets the worker run for a TTL without a flush.
+func (*worker) writeUnsynced(ctx context.Context, t *attempt) (exposed bool) {
+	marked := time.Now()
+	return until(ctx, t.limit, func() bool {
+		if t.arena.power.markIfFlushed() {
+			marked = time.Now()
+		}
+		return time.Since(marked) > t.ttl
+	})
+}
+
+// markIfFlushed reports whether the file system was flushed since the last mark, and then sets a new one.
+func (p *power) markIfFlushed() bool {
+	if !p.disk.Flushed() {
+		return false
+	}
+	_ = p.disk.Mark() // otherwise it still counts as flushed
+	p.flushed = true
+	return true
 }
 
 // notePower says why the plan's power failures prove nothing, if that is so.

@@ -16,15 +16,15 @@ const calmGap = 400 * time.Millisecond
 // readEverywhere reads the keys from every replica until ctx is cancelled. The reads of a key
 // become frequent while no replica serves it, so that one reaches a new owner in its first moments.
 // So do the reads from a replica that has just started.
-func (m *aimer) readEverywhere(ctx context.Context, keys []string, replicas []Replica) {
-	if !m.lists {
+func (q *requests) readEverywhere(ctx context.Context, m *aimer, keys []string, replicas []Replica) {
+	if !q.lists {
 		return
 	}
 	var clients sync.WaitGroup
 	for _, key := range keys {
 		served := new(atomic.Int64)
 		for _, r := range replicas {
-			clients.Go(func() { m.keepReading(ctx, r, key, served) })
+			clients.Go(func() { q.keepReading(ctx, m, r, key, served) })
 		}
 	}
 	clients.Wait()
@@ -37,20 +37,20 @@ func (m *aimer) suspendReaders() (resume func()) {
 }
 
 // keepReading is one client. served is the time of the key's last successful read on any replica.
-func (m *aimer) keepReading(ctx context.Context, r Replica, key string, served *atomic.Int64) {
+func (q *requests) keepReading(ctx context.Context, m *aimer, r Replica, key string, served *atomic.Int64) {
 	var sent time.Duration
 	for nemesis.Sleep(ctx, retryWait/2+rand.N(retryWait)) {
-		young := m.rec.now()-time.Duration(m.member(r).launchedAt.Load()) < m.ttl/2
-		calm := !young && m.rec.now()-time.Duration(served.Load()) < calmGap
-		if m.suspensions.Load() > 0 || calm && m.rec.now()-sent < calmGap {
+		young := q.rec.now()-time.Duration(q.fleet.member(r).launchedAt.Load()) < m.ttl/2
+		calm := !young && q.rec.now()-time.Duration(served.Load()) < calmGap
+		if m.suspensions.Load() > 0 || calm && q.rec.now()-sent < calmGap {
 			continue
 		}
-		sent = m.rec.now()
+		sent = q.rec.now()
 		returned := make(chan struct{})
-		m.asking.Go(func() {
+		q.fleet.asking.Go(func() {
 			defer close(returned)
-			if _, err := m.list(ctx, "reader", r, key); err == nil {
-				served.Store(int64(m.rec.now()))
+			if _, err := q.list(ctx, "reader", r, key); err == nil {
+				served.Store(int64(q.rec.now()))
 			}
 		})
 		select {

@@ -15,7 +15,6 @@ import (
 	"example.com/tenure/jepsen-lite/history"
 	"example.com/tenure/jepsen-lite/nemesis"
 	"example.com/tenure/jepsen-lite/plan"
-	"example.com/tenure/jepsen-lite/relay"
 )
 
 // An elusive service replaces files in its shared directory. A pause finds an unfinished
@@ -100,11 +99,10 @@ func TestFailedHoldIsRetried(t *testing.T) {
 				if c.sqlite {
 					service.journal = filepath.Join(shared, "k-journal")
 				}
-				a := &Arena{
-					cfg:      Config{Adapter: service, Keys: []string{"k"}, Timeout: time.Minute, Logf: t.Logf},
-					replicas: []Replica{{Name: "r1", Shared: shared, Listen: []string{""}}, {Name: "r2", Shared: shared, Listen: []string{""}}},
-					rec:      newRecorder(), values: newCounter(), relays: relay.New(), kinds: []string{plan.PauseHolder}, epochs: true,
-				}
+				a, q := testArena(Config{Adapter: service, Keys: []string{"k"}, Timeout: time.Minute},
+					Replica{Name: "r1", Shared: shared, Listen: []string{""}}, Replica{Name: "r2", Shared: shared, Listen: []string{""}})
+				a.kinds = []string{plan.PauseHolder}
+				q.epochs = true
 				p := &plan.Plan{TTL: plan.Duration(service.ttl), Available: plan.Duration(time.Minute), Aimed: []string{plan.LateWrite}}
 				if err := a.aim(t.Context(), p); err != nil {
 					t.Fatal(err)

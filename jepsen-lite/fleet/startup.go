@@ -14,25 +14,25 @@ const joinTime = 5 * time.Second
 
 // formCluster creates the cluster and waits for its members. A new cluster can serve requests
 // with one voter, long before it tolerates a fault.
-func (a *Arena) formCluster(ctx context.Context) error {
-	if a.cfg.Init != nil {
-		if err := a.awaitSuccess(ctx, "the creation of the cluster", a.cfg.Init, a.replicas[:1]); err != nil {
+func (s *supervisor) formCluster(ctx context.Context) error {
+	if s.cfg.Init != nil {
+		if err := s.awaitSuccess(ctx, "the creation of the cluster", s.cfg.Init, s.replicas[:1]); err != nil {
 			return err
 		}
 	}
 	switch {
-	case a.cfg.Ready != nil:
-		return a.awaitSuccess(ctx, "readiness", a.cfg.Ready, a.replicas)
-	case a.cfg.Init != nil:
+	case s.cfg.Ready != nil:
+		return s.awaitSuccess(ctx, "readiness", s.cfg.Ready, s.replicas)
+	case s.cfg.Init != nil:
 		nemesis.Sleep(ctx, joinTime)
 	}
 	return nil
 }
 
 // awaitSuccess repeats a step for each replica until it succeeds, within [Config.Start].
-func (a *Arena) awaitSuccess(ctx context.Context, what string, step func(context.Context, Replica) error, replicas []Replica) error {
-	defer a.waiting(what, a.cfg.Start)()
-	ctx, cancel := context.WithTimeout(ctx, a.cfg.Start)
+func (s *supervisor) awaitSuccess(ctx context.Context, what string, step func(context.Context, Replica) error, replicas []Replica) error {
+	defer s.waiting(what, s.cfg.Start)()
+	ctx, cancel := context.WithTimeout(ctx, s.cfg.Start)
 	defer cancel()
 	for len(replicas) > 0 {
 		err := step(ctx, replicas[0])
@@ -40,7 +40,7 @@ func (a *Arena) awaitSuccess(ctx context.Context, what string, step func(context
 			replicas = replicas[1:]
 			continue
 		}
-		a.lastFailure.Store(&history.Event{Key: what, Node: replicas[0].Name, Msg: err.Error()})
+		s.rec.lastFailure.Store(&history.Event{Key: what, Node: replicas[0].Name, Msg: err.Error()})
 		if !nemesis.Sleep(ctx, 2*retryWait) {
 			return fmt.Errorf("wait for %s: %s: %w", what, replicas[0].Name, err)
 		}

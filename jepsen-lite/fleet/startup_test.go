@@ -23,9 +23,8 @@ func TestClusterIsCreatedOnceAndAwaited(t *testing.T) {
 				return err
 			}
 		}
-		a := &Arena{replicas: []Replica{{Name: "r1"}, {Name: "r2"}}}
-		a.cfg = Config{Start: time.Minute, Init: failsOnce("init"), Ready: failsOnce("ready")}
-		err := a.formCluster(t.Context())
+		a, _ := testArena(Config{Start: time.Minute, Init: failsOnce("init"), Ready: failsOnce("ready")}, r1, r2)
+		err := a.fleet.formCluster(t.Context())
 		if got, want := strings.Join(calls, ", "), "init r1, init r1, ready r1, ready r1, ready r2, ready r2"; err != nil || got != want {
 			t.Errorf("got %s and the error %v, want %s", got, err, want)
 		}

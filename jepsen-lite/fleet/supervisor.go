@@ -8,12 +8,14 @@ import (
 	"os/exec"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"example.com/tenure/internal/procs"
 	"example.com/tenure/jepsen-lite/history"
 	"example.com/tenure/jepsen-lite/nemesis"
+	"example.com/tenure/jepsen-lite/relay"
 )
 
 // This file does what a platform does for each replica. It starts and stops the replica,
@@ -36,6 +38,38 @@ const (
 	stopping
 )
 
+// A supervisor owns the replicas of a run, and the relays between them.
+type supervisor struct {
+	cfg    *Config
+	rec    *recorder
+	relays *relay.Net
+	faults faultLog
+
+	beforeStart func(Replica)                  // see [workload.started]
+	sockets     func() map[procs.Socket]string // see [supervisor.identify]
+	releases    []func()                       // give the replicas' ports back
+	created     int                            // the number of replicas that the fleet has had
+	asking      sync.WaitGroup                 // requests that nobody waits for
+
+	formed    atomic.Bool // the first replicas have become ready
+	allListen atomic.Bool // a replica that runs also listens
+	detached  atomic.Bool // the replicas run in the background
+
+	alive context.Context         // cancelled by fail and by Close
+	fail  context.CancelCauseFunc // ends the run
+
+	mu       sync.Mutex
+	replicas []Replica // see [supervisor.setReplicas]
+	members  map[string]*member
+}
+
+func newSupervisor(c *Config, relays *relay.Net) *supervisor {
+	s := &supervisor{cfg: c, rec: newRecorder(), relays: relays, members: make(map[string]*member)}
+	s.alive, s.fail = context.WithCancelCause(context.Background())
+	s.sockets = procs.Share(s.socketOwners)
+	return s
+}
+
 // A member is the state of one replica across its processes.
 type member struct {
 	stage      atomic.Int32
@@ -44,7 +78,7 @@ type member struct {
 	unready    atomic.Pointer[error]     // the last failure of its readiness check
 	anonymous  atomic.Int64              // the messages to it from callers that were not identified
 
-	requests map[context.Context]context.CancelFunc // those in flight, under [Arena.mu]
+	requests map[context.Context]context.CancelFunc // those in flight, under [supervisor.mu]
 
 	// These belong to the supervisor while it runs, and otherwise to the caller of unwatch.
 	stopWatching func()
@@ -55,63 +89,60 @@ type member struct {
 	loops        int   // the early exits in a row that no fault explains
 }
 
-func (a *Arena) member(r Replica) *member {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.members == nil {
-		a.members = make(map[string]*member)
+func (s *supervisor) member(r Replica) *member {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.members[r.Name] == nil {
+		s.members[r.Name] = &member{stopWatching: func() {}, requests: make(map[context.Context]context.CancelFunc)}
 	}
-	if a.members[r.Name] == nil {
-		a.members[r.Name] = &member{stopWatching: func() {}, requests: make(map[context.Context]context.CancelFunc)}
-	}
-	return a.members[r.Name]
+	return s.members[r.Name]
 }
 
 // watch starts the supervisor of a replica.
-func (a *Arena) watch(r Replica) {
-	m := a.member(r)
+func (s *supervisor) watch(r Replica) {
+	m := s.member(r)
 	if !m.launched {
 		return
 	}
-	m.stopWatching = background(a.alive, func(ctx context.Context) {
-		if err := a.supervise(ctx, r); err != nil {
-			a.fail(err)
+	m.stopWatching = background(s.alive, func(ctx context.Context) {
+		if err := s.supervise(ctx, r); err != nil {
+			s.fail(err)
 		}
 	})
 }
 
 // unwatch stops the supervisor of a replica, so that the caller can control the replica.
-func (a *Arena) unwatch(r Replica) *member {
-	m := a.member(r)
+func (s *supervisor) unwatch(r Replica) *member {
+	m := s.member(r)
 	m.stopWatching()
 	return m
 }
 
-func (a *Arena) supervise(ctx context.Context, r Replica) error {
-	m := a.member(r)
+func (s *supervisor) supervise(ctx context.Context, r Replica) error {
+	m := s.member(r)
 	for nemesis.Sleep(ctx, retryWait/2) {
-		m.disturbed = m.disturbed || a.faults.disturb(r.Name)
-		if a.hasExited(r) {
-			if err := a.revive(ctx, a.named(r.Name)); err != nil {
+		m.disturbed = m.disturbed || s.faults.disturb(r.Name)
+		if s.hasExited(r) {
+			if err := s.revive(ctx, s.named(r.Name)); err != nil {
 				return err
 			}
-		} else if m.stage.Load() == starting && a.isReady(ctx, r) {
+		} else if m.stage.Load() == starting && s.isReady(ctx, r) {
 			m.stage.Store(serving)
 		}
 	}
 	return nil
 }
 
-func (a *Arena) isReady(ctx context.Context, r Replica) bool {
-	ctx, cancel := context.WithTimeout(ctx, a.cfg.Timeout)
+func (s *supervisor) isReady(ctx context.Context, r Replica) bool {
+	ctx, cancel := context.WithTimeout(ctx, s.cfg.Timeout)
 	defer cancel()
 	var err error
-	if a.cfg.Ready != nil {
-		err = a.cfg.Ready(ctx, r)
-	} else if a.allListen.Load() && !listens(ctx, r) {
+	if s.cfg.Ready != nil {
+		err = s.cfg.Ready(ctx, r)
+	} else if s.allListen.Load() && !listens(ctx, r) {
 		err = fmt.Errorf("it does not listen at %s", r.Listen[0])
 	}
-	a.member(r).unready.Store(&err)
+	s.member(r).unready.Store(&err)
 	return err == nil
 }
 
@@ -119,9 +150,9 @@ func (a *Arena) isReady(ctx context.Context, r Replica) bool {
 var errExitedWith0 = errors.New("exit status 0")
 
 // hasExited reports whether a replica has exited by itself, and records each such exit once.
-func (a *Arena) hasExited(r Replica) bool {
-	m := a.member(r)
-	watcher, ok := a.cfg.Adapter.(Watcher)
+func (s *supervisor) hasExited(r Replica) bool {
+	m := s.member(r)
+	watcher, ok := s.cfg.Adapter.(Watcher)
 	if m.exit != nil || !ok {
 		return m.exit != nil
 	}
@@ -131,8 +162,8 @@ func (a *Arena) hasExited(r Replica) bool {
 	}
 	if status == nil {
 		// The command may only have started the replica, as "docker run -d" does.
-		if a.detached.Load() || !a.faults.any() || listens(context.Background(), r) {
-			a.detached.Store(true)
+		if s.detached.Load() || !s.faults.any() || listens(context.Background(), r) {
+			s.detached.Store(true)
 			return false
 		}
 		status = errExitedWith0
@@ -146,26 +177,26 @@ func (a *Arena) hasExited(r Replica) bool {
 	} else {
 		m.loops++
 	}
-	a.rec.write(history.Event{Kind: history.Note, F: history.Exited, Node: r.Name, Msg: status.Error()})
+	s.rec.write(history.Event{Kind: history.Note, F: history.Exited, Node: r.Name, Msg: status.Error()})
 	return true
 }
 
 // revive restarts a replica that has exited, unless that exit ends the run.
-func (a *Arena) revive(ctx context.Context, r Replica) error {
-	m := a.member(r)
+func (s *supervisor) revive(ctx context.Context, r Replica) error {
+	m := s.member(r)
 	switch {
-	case !a.faults.any() && m.exit.Error() == errExitedWith0.Error():
+	case !s.faults.any() && m.exit.Error() == errExitedWith0.Error():
 		return fmt.Errorf("%s exited unexpectedly (%v): see %s. If the command starts it in the background, pass --kill", r.Name, m.exit, r.Log)
-	case !a.faults.any():
+	case !s.faults.any():
 		return fmt.Errorf("%s exited unexpectedly (%v): see %s", r.Name, m.exit, r.Log)
 	case m.loops >= crashLoopExits:
-		return a.cannotStart(r, fmt.Sprintf("is in a crash loop: it exited %d times in a row without a new fault (%v)", m.loops, m.exit))
+		return s.cannotStart(r, fmt.Sprintf("is in a crash loop: it exited %d times in a row without a new fault (%v)", m.loops, m.exit))
 	case !nemesis.Sleep(ctx, restartDelay<<m.loops):
 		return nil
 	}
-	_ = a.cfg.Adapter.Kill(a.alive, r) // removes what is left, and reports the exit again
+	_ = s.cfg.Adapter.Kill(s.alive, r) // removes what is left, and reports the exit again
 	m.launched = false
-	if err := a.launch(a.alive, r); err != nil {
+	if err := s.launch(s.alive, r); err != nil {
 		return err
 	}
 	now := time.Now()
@@ -173,27 +204,25 @@ func (a *Arena) revive(ctx context.Context, r Replica) error {
 	return nil
 }
 
-func (a *Arena) launch(ctx context.Context, r Replica) error {
-	m := a.member(r)
-	if a.formed.Load() { // before that, formCluster checks the readiness
+func (s *supervisor) launch(ctx context.Context, r Replica) error {
+	m := s.member(r)
+	if s.formed.Load() { // before that, formCluster checks the readiness
 		m.stage.Store(starting)
 	} else {
 		m.stage.Store(serving)
 	}
-	if a.cfg.Ready != nil {
-		a.cancelRequests(m)
+	if s.cfg.Ready != nil {
+		s.cancelRequests(m)
 	}
-	if a.worker != nil {
-		a.worker.begin(r)
-	}
-	err := a.cfg.Adapter.Start(ctx, r)
-	if err != nil && a.faults.any() && ctx.Err() == nil && !isForkError(err) {
-		return a.cannotStart(r, fmt.Sprintf("did not start again (%v)", err))
+	s.beforeStart(r)
+	err := s.cfg.Adapter.Start(ctx, r)
+	if err != nil && s.faults.any() && ctx.Err() == nil && !isForkError(err) {
+		return s.cannotStart(r, fmt.Sprintf("did not start again (%v)", err))
 	}
 	if err != nil {
 		return fmt.Errorf("start %s: %w", r.Name, err)
 	}
-	m.launchedAt.Store(int64(a.rec.now()))
+	m.launchedAt.Store(int64(s.rec.now()))
 	m.launched = true
 	m.started = time.Now()
 	m.exit = nil
@@ -215,44 +244,44 @@ func (c conclusion) Error() string { return string(c) }
 func isConclusion(err error) bool { return errors.As(err, new(conclusion)) }
 
 // conclude records an event that decides the verdict, and ends the run.
-func (a *Arena) conclude(e history.Event) error {
+func (s *supervisor) conclude(e history.Event) error {
 	err := conclusion(strings.TrimSpace(e.Node + " " + e.Msg))
-	if a.alive.Err() == nil {
-		a.rec.write(e)
-		a.fail(err)
+	if s.alive.Err() == nil {
+		s.rec.write(e)
+		s.fail(err)
 	}
 	return err
 }
 
 // cannotStart ends the run with a violation, because a replica has not returned after a fault.
-func (a *Arena) cannotStart(r Replica, problem string) error {
+func (s *supervisor) cannotStart(r Replica, problem string) error {
 	for line := range strings.Lines(procs.LastLines(r.Log)) {
-		a.cfg.Logf("log of %s:%s", r.Name, strings.TrimSuffix(line, "\n"))
+		s.cfg.Logf("log of %s:%s", r.Name, strings.TrimSuffix(line, "\n"))
 	}
-	return a.conclude(history.Event{Kind: history.Breach, Node: r.Name, Msg: problem + ": see " + r.Log})
+	return s.conclude(history.Event{Kind: history.Breach, Node: r.Name, Msg: problem + ": see " + r.Log})
 }
 
-func (a *Arena) start(ctx context.Context, r Replica) error {
-	m := a.unwatch(r)
+func (s *supervisor) start(ctx context.Context, r Replica) error {
+	m := s.unwatch(r)
 	m.loops = 0
 	m.revived.Store(nil)
-	if err := a.launch(ctx, r); err != nil {
+	if err := s.launch(ctx, r); err != nil {
 		return err
 	}
-	a.watch(r)
+	s.watch(r)
 	return nil
 }
 
 // kill kills a replica if it runs.
-func (a *Arena) kill(ctx context.Context, r Replica) error {
-	m := a.unwatch(r)
+func (s *supervisor) kill(ctx context.Context, r Replica) error {
+	m := s.unwatch(r)
 	if !m.launched {
 		return nil
 	}
-	exited := a.hasExited(r) && a.faults.any()
-	err := a.cfg.Adapter.Kill(ctx, r)
+	exited := s.hasExited(r) && s.faults.any()
+	err := s.cfg.Adapter.Kill(ctx, r)
 	if errors.Is(err, errors.ErrUnsupported) {
-		a.watch(r)
+		s.watch(r)
 		return err
 	}
 	m.launched = false
@@ -264,18 +293,18 @@ func (a *Arena) kill(ctx context.Context, r Replica) error {
 }
 
 // terminate stops a replica gracefully, and kills it if it still runs after the grace period.
-func (a *Arena) terminate(ctx context.Context, r Replica) (killed bool, err error) {
-	m := a.unwatch(r)
-	if a.hasExited(r) {
-		return false, a.kill(ctx, r)
+func (s *supervisor) terminate(ctx context.Context, r Replica) (killed bool, err error) {
+	m := s.unwatch(r)
+	if s.hasExited(r) {
+		return false, s.kill(ctx, r)
 	}
 	before := m.stage.Swap(stopping)
-	grace, cancel := context.WithTimeout(ctx, a.cfg.Grace)
+	grace, cancel := context.WithTimeout(ctx, s.cfg.Grace)
 	defer cancel()
-	err = a.cfg.Adapter.(Terminator).Terminate(grace, r)
+	err = s.cfg.Adapter.(Terminator).Terminate(grace, r)
 	if err != nil && grace.Err() == nil {
 		m.stage.Store(before)
-		a.watch(r)
+		s.watch(r)
 		return false, fmt.Errorf("stop %s: %w", r.Name, err)
 	}
 	for err == nil && listens(ctx, r) { // the signal may have reached only a wrapper
@@ -284,7 +313,7 @@ func (a *Arena) terminate(ctx context.Context, r Replica) (killed bool, err erro
 	}
 	killed = err != nil
 	m.stage.Store(stopped)
-	err = a.cfg.Adapter.Kill(ctx, r) // it may fail for a replica that has exited
+	err = s.cfg.Adapter.Kill(ctx, r) // it may fail for a replica that has exited
 	if err != nil && listens(ctx, r) {
 		return killed, fmt.Errorf("kill %s: %w", r.Name, err)
 	}
@@ -293,84 +322,81 @@ func (a *Arena) terminate(ctx context.Context, r Replica) (killed bool, err erro
 }
 
 // pause pauses a replica. One that exits meanwhile stays down until resume.
-func (a *Arena) pause(ctx context.Context, r Replica) error {
-	a.unwatch(r).disturbed = true
-	err := a.unlessExited(r, a.cfg.Adapter.Pause(ctx, r))
+func (s *supervisor) pause(ctx context.Context, r Replica) error {
+	s.unwatch(r).disturbed = true
+	err := s.unlessExited(r, s.cfg.Adapter.Pause(ctx, r))
 	if err != nil {
-		a.watch(r)
+		s.watch(r)
 	}
 	return err
 }
 
-func (a *Arena) resume(ctx context.Context, r Replica) error {
-	a.unwatch(r)
-	defer a.watch(r)
-	return a.unlessExited(r, a.cfg.Adapter.Resume(ctx, r))
+func (s *supervisor) resume(ctx context.Context, r Replica) error {
+	s.unwatch(r)
+	defer s.watch(r)
+	return s.unlessExited(r, s.cfg.Adapter.Resume(ctx, r))
 }
 
 // unlessExited drops the error of a signal to a replica that has exited.
-func (a *Arena) unlessExited(r Replica, err error) error {
+func (s *supervisor) unlessExited(r Replica, err error) error {
 	if err == nil || errors.Is(err, errors.ErrUnsupported) {
 		return err
 	}
 	time.Sleep(retryWait) // until the adapter has noticed the exit
-	if a.hasExited(r) {
+	if s.hasExited(r) {
 		return nil
 	}
 	return err
 }
 
 // admits reports whether a replica may get requests. A load balancer that follows [Config.Ready]
-// sends none to a starting replica, but learns late that one is stopping. A worker gets none.
-func (a *Arena) admits(r Replica) bool {
-	if a.worker != nil {
-		return false
-	}
-	if a.cfg.Ready == nil {
+// sends none to a starting replica, but learns late that one is stopping.
+func (s *supervisor) admits(r Replica) bool {
+	if s.cfg.Ready == nil {
 		return true
 	}
-	stage := a.member(r).stage.Load()
+	stage := s.member(r).stage.Load()
 	return stage == serving || stage == stopping
 }
 
 // requestContext limits a request to a replica. Call it before admits, so that a restart either
 // cancels the request or refuses it.
-func (a *Arena) requestContext(ctx context.Context, r Replica) (context.Context, context.CancelFunc) {
-	ctx, cancel := context.WithTimeout(ctx, a.cfg.Timeout)
-	m := a.member(r)
-	a.mu.Lock()
-	defer a.mu.Unlock()
+func (s *supervisor) requestContext(ctx context.Context, r Replica) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithTimeout(ctx, s.cfg.Timeout)
+	m := s.member(r)
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	m.requests[ctx] = cancel
 	return ctx, func() {
 		cancel()
-		a.mu.Lock()
-		defer a.mu.Unlock()
+		s.mu.Lock()
+		defer s.mu.Unlock()
 		delete(m.requests, ctx)
 	}
 }
 
 // cancelRequests cancels the requests to a replica's previous process. One that is still connecting,
 // as after a full backlog, would reach the next process before that is ready.
-func (a *Arena) cancelRequests(m *member) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
+func (s *supervisor) cancelRequests(m *member) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	for _, cancel := range m.requests {
 		cancel()
 	}
 }
 
 // awaitReady waits until every replica that has been started is ready. No fault may be active.
-func (a *Arena) awaitReady(ctx context.Context) error {
+func (s *supervisor) awaitReady(ctx context.Context) error {
 	// In some services, only the leader listens.
-	if !a.allListen.Load() && !slices.ContainsFunc(a.replicas, func(r Replica) bool { return !listens(ctx, r) }) {
-		a.allListen.Store(true)
+	if !s.allListen.Load() && !slices.ContainsFunc(s.replicas, func(r Replica) bool { return !listens(ctx, r) }) {
+		s.allListen.Store(true)
 	}
 	var last Replica
 	var polled time.Duration // less than the time that has passed, if the harness was not scheduled
-	err := a.awaitSuccess(ctx, "readiness after a start", func(_ context.Context, r Replica) error {
+	err := s.awaitSuccess(ctx, "readiness after a start", func(_ context.Context, r Replica) error {
 		last = r
 		polled += 2 * retryWait
-		m := a.member(r)
+		m := s.member(r)
 		if m.stage.Load() != starting {
 			return nil
 		}
@@ -378,22 +404,28 @@ func (a *Arena) awaitReady(ctx context.Context) error {
 			return *err
 		}
 		return errors.New("not ready")
-	}, a.replicas)
-	if err != nil && ctx.Err() == nil && polled < a.cfg.Start*4/5 {
-		return a.conclude(history.Event{Kind: history.Note, F: history.Inconclusive, Msg: fmt.Sprintf("the machine is overloaded: %v", err)})
+	}, s.replicas)
+	if err != nil && ctx.Err() == nil && polled < s.cfg.Start*4/5 {
+		return s.conclude(history.Event{Kind: history.Note, F: history.Inconclusive, Msg: fmt.Sprintf("the machine is overloaded: %v", err)})
 	}
 	if err != nil && ctx.Err() == nil {
-		return a.cannotStart(last, fmt.Sprintf("was not ready within %v of its start (%v)", a.cfg.Start, errors.Unwrap(err)))
+		return s.cannotStart(last, fmt.Sprintf("was not ready within %v of its start (%v)", s.cfg.Start, errors.Unwrap(err)))
 	}
 	return err
 }
 
 // awaitSteady waits until the replicas that have exited stay up, so that a crash loop shows.
-func (a *Arena) awaitSteady(ctx context.Context) {
+func (s *supervisor) awaitSteady(ctx context.Context) {
 	unsteady := func(r Replica) bool {
-		since := a.member(r).revived.Load()
+		since := s.member(r).revived.Load()
 		return since != nil && time.Since(*since) < steadyTime
 	}
-	for end := time.Now().Add(a.cfg.Start); slices.ContainsFunc(a.replicas, unsteady) && time.Now().Before(end) && nemesis.Sleep(ctx, retryWait); {
+	for end := time.Now().Add(s.cfg.Start); slices.ContainsFunc(s.replicas, unsteady) && time.Now().Before(end) && nemesis.Sleep(ctx, retryWait); {
 	}
+}
+
+// awaitSettled ends a run. It waits until no replica is in a crash loop, and all are ready.
+func (s *supervisor) awaitSettled(ctx context.Context) error {
+	s.awaitSteady(ctx)
+	return s.awaitReady(ctx)
 }

@@ -12,7 +12,6 @@ import (
 
 	"example.com/tenure/jepsen-lite/history"
 	"example.com/tenure/jepsen-lite/plan"
-	"example.com/tenure/jepsen-lite/relay"
 )
 
 // A mortal is one replica whose process exits at a given time.
@@ -88,15 +87,13 @@ func (m *mortal) ready(context.Context, Replica) error {
 func supervised(t *testing.T, status error, test func(*testing.T, *target, *mortal, Replica)) {
 	synctest.Test(t, func(t *testing.T) {
 		service, r := &mortal{life: time.Hour, status: status}, Replica{Name: "r1", Listen: []string{""}}
-		a := &Arena{replicas: []Replica{r}, rec: newRecorder(), values: newCounter(), relays: relay.New()}
-		a.cfg = Config{Adapter: service, Ready: service.ready, Timeout: time.Second, Start: time.Minute, Logf: t.Logf}
-		a.alive, a.fail = context.WithCancelCause(t.Context())
-		if err := a.start(t.Context(), r); err != nil {
+		a, _ := testArena(Config{Adapter: service, Ready: service.ready, Timeout: time.Second, Start: time.Minute}, r)
+		if err := a.fleet.start(t.Context(), r); err != nil {
 			t.Fatal(err)
 		}
-		a.formed.Store(true)
+		a.fleet.formed.Store(true)
 		test(t, newTarget(a), service, r)
-		a.unwatch(r)
+		a.fleet.unwatch(r)
 	})
 }
 
@@ -112,7 +109,7 @@ func TestExitBeforeTheFirstFaultEndsTheRun(t *testing.T) {
 	supervised(t, errStatus, func(t *testing.T, s *target, service *mortal, _ Replica) {
 		service.exit(time.Hour)
 		time.Sleep(time.Minute)
-		if err := context.Cause(s.alive); err == nil || !strings.Contains(err.Error(), "r1 exited unexpectedly (exit status 1)") || service.count() != 1 {
+		if err := context.Cause(s.fleet.alive); err == nil || !strings.Contains(err.Error(), "r1 exited unexpectedly (exit status 1)") || service.count() != 1 {
 			t.Errorf("got %v after %d starts", err, service.count())
 		}
 	})
@@ -124,7 +121,7 @@ func TestCommandThatStartsAReplicaInTheBackgroundMayExit(t *testing.T) {
 		time.Sleep(time.Minute)
 		injectFault(s, plan.PauseHolder, "r2")
 		time.Sleep(time.Minute)
-		if err := context.Cause(s.alive); err != nil || service.count() != 1 {
+		if err := context.Cause(s.fleet.alive); err != nil || service.count() != 1 {
 			t.Errorf("got %v after %d starts", err, service.count())
 		}
 	})
@@ -137,17 +134,17 @@ func TestExitAfterAFaultIsRestartedAndCounted(t *testing.T) {
 			const exits = 2 * crashLoopExits
 			for range exits {
 				heal := injectFault(s, plan.PauseHolder, r.Name)
-				err := s.pause(t.Context(), r)
+				err := s.fleet.pause(t.Context(), r)
 				service.exit(time.Hour)
-				err = errors.Join(err, s.resume(t.Context(), r))
+				err = errors.Join(err, s.fleet.resume(t.Context(), r))
 				heal()
-				if err = errors.Join(err, s.awaitReady(t.Context())); err != nil {
+				if err = errors.Join(err, s.fleet.awaitReady(t.Context())); err != nil {
 					t.Fatal(err)
 				}
 			}
-			s.unwatch(r)
+			s.fleet.unwatch(r)
 			noted := slices.DeleteFunc(s.rec.early, func(e history.Event) bool { return e.F != history.Exited })
-			if err := context.Cause(s.alive); err != nil || len(noted) != exits || service.count() != exits+1 {
+			if err := context.Cause(s.fleet.alive); err != nil || len(noted) != exits || service.count() != exits+1 {
 				t.Errorf("status %v: got %v after %d starts and %d noted exits", status, err, service.count(), len(noted))
 			}
 		})
@@ -161,12 +158,12 @@ func TestCrashLoopEndsTheRun(t *testing.T) {
 			heal := injectFault(s, plan.Partition, "r1>db")
 			service.exit(life)
 			time.Sleep(time.Minute)
-			if err := context.Cause(s.alive); err != nil {
+			if err := context.Cause(s.fleet.alive); err != nil {
 				t.Fatalf("during the partition: %v", err)
 			}
 			heal()
-			s.awaitSteady(s.alive)
-			if err := context.Cause(s.alive); err == nil || !strings.Contains(err.Error(), "r1 is in a crash loop") {
+			s.fleet.awaitSteady(s.fleet.alive)
+			if err := context.Cause(s.fleet.alive); err == nil || !strings.Contains(err.Error(), "r1 is in a crash loop") {
 				t.Errorf("processes that live for %v: got %v", life, err)
 			}
 			expectBreach(t, s, "is in a crash loop")
@@ -177,7 +174,7 @@ func TestCrashLoopEndsTheRun(t *testing.T) {
 func expectBreach(t *testing.T, s *target, problem string) {
 	t.Helper()
 	breach := func(e history.Event) bool { return e.Kind == history.Breach && strings.Contains(e.Msg, problem) }
-	if err := context.Cause(s.alive); !isConclusion(err) || !slices.ContainsFunc(s.rec.early, breach) {
+	if err := context.Cause(s.fleet.alive); !isConclusion(err) || !slices.ContainsFunc(s.rec.early, breach) {
 		t.Errorf("the run has no violation with %q, and ended with %v", problem, err)
 	}
 }
@@ -185,12 +182,12 @@ func expectBreach(t *testing.T, s *target, problem string) {
 func TestReplicaThatStaysUnreadyIsAViolation(t *testing.T) {
 	supervised(t, errStatus, func(t *testing.T, s *target, _ *mortal, r Replica) {
 		injectFault(s, plan.KillHolder, r.Name)()
-		err := s.kill(t.Context(), r)
+		err := s.fleet.kill(t.Context(), r)
 		s.cfg.Ready = func(context.Context, Replica) error { return errors.New("cannot read the index") }
-		if err = errors.Join(err, s.start(t.Context(), r)); err != nil {
+		if err = errors.Join(err, s.fleet.start(t.Context(), r)); err != nil {
 			t.Fatal(err)
 		}
-		_ = s.awaitReady(t.Context())
+		_ = s.fleet.awaitReady(t.Context())
 		expectBreach(t, s, "was not ready within 1m0s of its start (cannot read the index)")
 	})
 }
@@ -198,14 +195,14 @@ func TestReplicaThatStaysUnreadyIsAViolation(t *testing.T) {
 func TestRestartedReplicaGetsNoRequestUntilItIsReady(t *testing.T) {
 	supervised(t, errStatus, func(t *testing.T, s *target, _ *mortal, r Replica) {
 		start := time.Now()
-		if err := errors.Join(s.kill(t.Context(), r), s.start(t.Context(), r)); err != nil {
+		if err := errors.Join(s.fleet.kill(t.Context(), r), s.fleet.start(t.Context(), r)); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := s.write(t.Context(), r, "k"); !errors.Is(err, errNotReady) {
+		if _, err := s.workload.write(t.Context(), r, "k"); !errors.Is(err, errNotReady) {
 			t.Errorf("a write before it was ready: %v", err)
 		}
-		err := s.awaitReady(t.Context())
-		if _, refused := s.write(t.Context(), r, "k"); err != nil || refused != nil || time.Since(start) < time.Second {
+		err := s.fleet.awaitReady(t.Context())
+		if _, refused := s.workload.write(t.Context(), r, "k"); err != nil || refused != nil || time.Since(start) < time.Second {
 			t.Errorf("after %v: %v, %v", time.Since(start), err, refused)
 		}
 	})
@@ -216,11 +213,11 @@ func TestRequestDoesNotReachTheNextProcess(t *testing.T) {
 		service.hangs = true
 		result := make(chan error)
 		go func() {
-			_, err := s.write(t.Context(), r, "k")
+			_, err := s.workload.write(t.Context(), r, "k")
 			result <- err
 		}()
 		synctest.Wait()
-		if err := errors.Join(s.kill(t.Context(), r), s.start(t.Context(), r)); err != nil {
+		if err := errors.Join(s.fleet.kill(t.Context(), r), s.fleet.start(t.Context(), r)); err != nil {
 			t.Fatal(err)
 		}
 		if err := <-result; !errors.Is(err, context.Canceled) {
@@ -233,13 +230,13 @@ func TestRequestDoesNotReachTheNextProcess(t *testing.T) {
 func TestStoppedReplicaLeavesAlthoughKeysAreNotServed(t *testing.T) {
 	supervised(t, errStatus, func(t *testing.T, s *target, service *mortal, r Replica) {
 		service.hangs = true
-		s.replicas = append(s.replicas, Replica{Name: "r2", Listen: r.Listen})
+		s.fleet.replicas = append(s.fleet.replicas, Replica{Name: "r2", Listen: r.Listen})
 		s.cfg.Keys = []string{"k"}
 		s.cfg.Grace = time.Second
-		d := &deployment{aimer: &aimer{target: s, ttl: time.Second, limit: time.Second}, keys: s.cfg.Keys, impact: new(impact)}
+		d := newAimer(s.arena, &plan.Plan{TTL: plan.Duration(time.Second), Available: plan.Duration(time.Second)}).newDeployment(plan.Rollout)
 		err := d.leave(t.Context(), r)
-		if !errors.As(err, new(*unservedError)) || !slices.Equal(names(s.replicas), []string{"r2"}) {
-			t.Errorf("the fleet is %q, with the error %v", names(s.replicas), err)
+		if !errors.As(err, new(*unservedError)) || !slices.Equal(names(s.fleet.replicas), []string{"r2"}) {
+			t.Errorf("the fleet is %q, with the error %v", names(s.fleet.replicas), err)
 		}
 	})
 }

@@ -24,7 +24,12 @@ const (
 // looking from outside: whether it listens, and whether one that is paused
 // answers.
 type target struct {
-	*Arena
+	arena    *Arena
+	cfg      *Config
+	rec      *recorder
+	fleet    *supervisor
+	workload workload
+
 	processes *nemesis.Processes
 	tap       func(from, to string, see func(conn string, data []byte)) (stop func()) // the relays' Intercept
 	mu        sync.Mutex
@@ -33,22 +38,25 @@ type target struct {
 }
 
 func newTarget(a *Arena) *target {
-	s := &target{Arena: a, tap: a.relays.Intercept, paused: make(map[string]bool), silent: make(map[string]bool)}
+	s := &target{
+		arena: a, cfg: a.cfg, rec: a.rec, fleet: a.fleet, workload: a.workload,
+		tap: a.fleet.relays.Intercept, paused: make(map[string]bool), silent: make(map[string]bool),
+	}
 	s.processes = &nemesis.Processes{Hosts: s}
 	return s
 }
 
 // Start starts a replica again, and waits until it listens where it did before.
 func (s *target) Start(ctx context.Context, name string) error {
-	r := s.named(name)
-	if err := s.start(ctx, r); err != nil {
+	r := s.fleet.named(name)
+	if err := s.fleet.start(ctx, r); err != nil {
 		return err
 	}
 	waiting, cancel := context.WithTimeout(ctx, s.cfg.Start)
 	defer cancel()
 	for !s.is(s.silent, name) && !listens(waiting, r) {
 		if !nemesis.Sleep(waiting, retryWait) && ctx.Err() == nil {
-			return s.cannotStart(r, fmt.Sprintf("does not listen at %s within %v of its restart", r.Listen[0], s.cfg.Start))
+			return s.fleet.cannotStart(r, fmt.Sprintf("does not listen at %s within %v of its restart", r.Listen[0], s.cfg.Start))
 		} else if ctx.Err() != nil {
 			return nil // all ends
 		}
@@ -58,18 +66,18 @@ func (s *target) Start(ctx context.Context, name string) error {
 
 // Kill kills a replica.
 func (s *target) Kill(ctx context.Context, name string) error {
-	r := s.named(name)
-	s.set(s.silent, name, !s.allListen.Load() || !listens(ctx, r)) // it may have listened only as the leader
+	r := s.fleet.named(name)
+	s.set(s.silent, name, !s.fleet.allListen.Load() || !listens(ctx, r)) // it may have listened only as the leader
 	s.set(s.paused, name, false)
-	if s.power != nil {
-		return s.cutPower(ctx, r)
+	if s.arena.power != nil {
+		return s.arena.cutPower(ctx, r)
 	}
-	return s.kill(ctx, r)
+	return s.fleet.kill(ctx, r)
 }
 
 // Pause pauses a replica.
 func (s *target) Pause(ctx context.Context, name string) error {
-	if err := s.pause(ctx, s.named(name)); err != nil {
+	if err := s.fleet.pause(ctx, s.fleet.named(name)); err != nil {
 		return err
 	}
 	s.set(s.paused, name, true)
@@ -79,40 +87,25 @@ func (s *target) Pause(ctx context.Context, name string) error {
 // Resume resumes a replica. Requests wait for it when it wakes up: if it still
 // takes itself for an owner, it is asked before it learns better.
 func (s *target) Resume(ctx context.Context, name string) error {
-	r := s.named(name)
-	s.queue(r)
+	r := s.fleet.named(name)
+	s.workload.queue(r)
 	nemesis.Sleep(ctx, underWay)
 	s.set(s.paused, name, false)
-	return s.resume(ctx, r)
-}
-
-// queue sends a replica a request for each key, or for many, and does not wait
-// for the answers. Every second request is a read, which no rejected write of its key precedes.
-func (s *target) queue(r Replica) {
-	for i, at := range rand.Perm(len(s.cfg.Keys)) {
-		if i == mostQueue {
-			return
-		}
-		if s.lists && i%2 == 1 {
-			s.asking.Go(func() { _, _ = s.list(context.Background(), "waiting", r, s.cfg.Keys[at]) })
-			continue
-		}
-		s.asking.Go(func() { _, _ = s.put(context.Background(), "waiting", r, s.cfg.Keys[at]) })
-	}
+	return s.fleet.resume(ctx, r)
 }
 
 // State tells what a replica does, as far as that can be seen: one that should
 // stand still runs if it answers, any other if it listens.
 func (s *target) State(name string) (nemesis.State, error) {
-	r := s.named(name)
+	r := s.fleet.named(name)
 	if s.is(s.paused, name) {
-		if _, err := s.probe(r); err == nil {
+		if s.workload.responds(r) {
 			return nemesis.Running, nil
 		}
 		return nemesis.Stopped, nil
 	}
-	m := s.member(r)
-	mayBeSilent := s.worker != nil || s.is(s.silent, name) || m.revived.Load() != nil
+	m := s.fleet.member(r)
+	mayBeSilent := !s.workload.traits().listens || s.is(s.silent, name) || m.revived.Load() != nil
 	if mayBeSilent && m.stage.Load() != stopped || listens(context.Background(), r) {
 		return nemesis.Running, nil
 	}
@@ -134,8 +127,8 @@ func (s *target) Resolve(what string) string {
 		return ""
 	}
 	owner := s.rec.owner()
-	if !slices.ContainsFunc(s.replicas, func(r Replica) bool { return r.Name == owner }) {
-		owner = s.replicas[rand.IntN(len(s.replicas))].Name
+	if !slices.ContainsFunc(s.fleet.replicas, func(r Replica) bool { return r.Name == owner }) {
+		owner = s.fleet.replicas[rand.IntN(len(s.fleet.replicas))].Name
 	}
 	return owner
 }
@@ -153,17 +146,6 @@ func (s *target) is(of map[string]bool, name string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return of[name]
-}
-
-// probe sends a replica one request, which must succeed within a short time.
-func (a *Arena) probe(r Replica) (Ack, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), silence)
-	defer cancel()
-	if !a.lists {
-		return a.put(ctx, "probe", r, a.cfg.Keys[0])
-	}
-	found, err := a.list(ctx, "probe", r, a.cfg.Keys[0])
-	return found.Ack, err
 }
 
 // listens reports whether something listens where a replica has to.

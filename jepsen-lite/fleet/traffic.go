@@ -15,22 +15,17 @@ type request func(ctx context.Context, r Replica, key string) (Ack, error)
 
 const aimedClient = "aimed"
 
-func (a *Arena) write(ctx context.Context, r Replica, key string) (Ack, error) {
-	return a.put(ctx, aimedClient, r, key)
+func (q *requests) write(ctx context.Context, r Replica, key string) (Ack, error) {
+	return q.put(ctx, aimedClient, r, key)
 }
 
 // read reads a key, or writes to it if the adapter cannot read.
-func (a *Arena) read(ctx context.Context, r Replica, key string) (Ack, error) {
-	if !a.lists {
-		return a.write(ctx, r, key)
+func (q *requests) read(ctx context.Context, r Replica, key string) (Ack, error) {
+	if !q.lists {
+		return q.write(ctx, r, key)
 	}
-	found, err := a.list(ctx, aimedClient, r, key)
+	found, err := q.list(ctx, aimedClient, r, key)
 	return found.Ack, err
-}
-
-// except returns all replicas but one.
-func (a *Arena) except(r Replica) []Replica {
-	return slices.DeleteFunc(slices.Clone(a.replicas), func(other Replica) bool { return other.Name == r.Name })
 }
 
 // A stream repeats requests in the background.

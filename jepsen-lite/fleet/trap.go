@@ -43,7 +43,7 @@ func (t *attempt) newTrap() *trap {
 func (t *attempt) intercept(tr *trap, links []string, see func(conn, key string)) {
 	for _, link := range links {
 		from, to, _ := plan.Ends(link)
-		tr.stops = append(tr.stops, t.tap(from, to, func(conn string, data []byte) { see(conn, t.values.keyIn(data)) }))
+		tr.stops = append(tr.stops, t.target.tap(from, to, func(conn string, data []byte) { see(conn, t.workload.keyIn(data)) }))
 	}
 }
 
@@ -152,7 +152,7 @@ func (t *attempt) stagger(ctx context.Context, r Replica, keys, requests []strin
 			return nil, nil, err
 		}
 	}
-	writers = t.stream(ctx, t.write, nil, nil, 0)
+	writers = t.stream(ctx, t.workload.write, nil, nil, 0)
 	for _, key := range keys {
 		writers.add(key, r)
 		nemesis.Sleep(ctx, min(stepDelay, t.ttl/50))
@@ -164,7 +164,7 @@ func (t *attempt) stagger(ctx context.Context, r Replica, keys, requests []strin
 // never comes for a counter, or if the service encrypts or encodes its data.
 func (t *attempt) recognitionTime() time.Duration {
 	if t.cfg.Model == history.ModelCounter {
-		return time.Duration(t.rng.Int64N(int64(4 * stepDelay)))
+		return time.Duration(t.aimer.rng.Int64N(int64(4 * stepDelay)))
 	}
 	return t.ttl / 4
 }

@@ -18,8 +18,9 @@ func TestWriteThatClosesATrapIsHeld(t *testing.T) {
 		"the response": {func(try *attempt) *trap { return try.trapAfterWrite(requests, responses) }, true},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			try := &attempt{aimer: &aimer{target: newTarget(&Arena{values: newCounter()})}}
-			try.values.track("k", 4711)
+			a, service := testArena(Config{}, r1)
+			try := testAttempt(a, "", 0, 0)
+			service.values.track("k", 4711)
 			interceptors := make(map[string][]func(string, []byte)) // by sender
 			send := func(from, message string) {
 				for _, see := range interceptors[from] {
@@ -28,7 +29,7 @@ func TestWriteThatClosesATrapIsHeld(t *testing.T) {
 			}
 			var applied, acknowledged atomic.Int32
 			var seen int32 // the writes that began while the requests were watched
-			try.tap = func(from, _ string, see func(string, []byte)) func() {
+			try.target.tap = func(from, _ string, see func(string, []byte)) func() {
 				interceptors[from] = append(interceptors[from], see)
 				if len(interceptors["r1"]) == 0 {
 					return func() {}

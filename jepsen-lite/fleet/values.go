@@ -64,6 +64,3 @@ func (c *counter) keyIn(message []byte) string {
 	}
 	return ""
 }
-
-// appearIn reports whether a message contains the value of a write in flight.
-func (c *counter) appearIn(message []byte) bool { return c.keyIn(message) != "" }

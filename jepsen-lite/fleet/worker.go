@@ -17,18 +17,62 @@ import (
 // bufferAdvice is for a worker whose lines arrive late or rarely.
 const bufferAdvice = "If the program buffers its output, turn that off, as with python3 -u or stdbuf -oL"
 
-// A worker is what the run knows of a program that [Config.Work] describes.
+// A worker is the [workload] of a program that [Config.Work] describes.
 type worker struct {
+	noTraffic
 	*follower
-	stop func() // ends the follower
+	cfg   *Config
+	fleet *supervisor
+	stop  func() // ends the follower
 
 	steady []string      // the keys that were worked on regularly before the first fault
 	period time.Duration // between two lines of a key
 }
 
-func (a *Arena) followWorker() *worker {
-	f := &follower{pattern: a.cfg.Work, once: a.cfg.Once, rec: a.rec, tails: make(map[string]*tail), keys: make(map[string]*progress)}
-	return &worker{follower: f, stop: background(context.Background(), f.follow)}
+func newWorker(fleet *supervisor) workload {
+	f := &follower{pattern: fleet.cfg.Work, once: fleet.cfg.Once, rec: fleet.rec, tails: make(map[string]*tail), byKey: make(map[string]*progress)}
+	return &worker{follower: f, cfg: fleet.cfg, fleet: fleet, stop: background(context.Background(), f.follow)}
+}
+
+func (w *worker) started(r Replica) { w.begin(r) }
+func (w *worker) close()            { w.stop() }
+func (*worker) traits() traits      { return traits{} }
+
+func (w *worker) describe(terms *history.Terms) {
+	terms.Tells = append(terms.Tells, history.TellsWork)
+	terms.Once = w.once
+	terms.Period = w.period
+	if w.once {
+		w.rec.untested("jobs that never run, and different jobs that run at the same time: --once looks only for repeated IDs")
+	} else {
+		w.rec.untested("overlaps shorter than about %v, and the worker's data: a proof needs three lines from each replica", max(3*w.period, history.ShortestOverlap+w.period).Round(10*time.Millisecond))
+	}
+}
+
+func (w *worker) carry(ctx context.Context, a *Arena, p *plan.Plan) error {
+	defer background(ctx, w.rec.watchStalls)() // the work must resume after each scenario
+	if err := a.runScenarios(ctx, p); err != nil {
+		return err
+	}
+	if err := a.injectRandomFaults(ctx, p); err != nil {
+		return err
+	}
+	w.rec.write(history.Event{Kind: history.Phase, F: history.PhaseLiveness})
+	w.observe(ctx)
+	if err := w.awaitResumed(ctx, time.Duration(p.Available)); err != nil {
+		return err
+	}
+	return w.fleet.awaitSettled(ctx)
+}
+
+func (w *worker) play(ctx context.Context, t *attempt) error {
+	switch t.scenario {
+	case plan.LateWrite:
+		return w.pauseInTurn(ctx, t)
+	case plan.Overlap:
+		return w.pauseStandbys(ctx, t)
+	}
+	return scripts[t.scenario](t, ctx)
 }
 
 // until reports whether a condition is met within limit.
@@ -41,47 +85,67 @@ func until(ctx context.Context, limit time.Duration, met func() bool) bool {
 	return true
 }
 
-// studyWorker watches the worker before the first fault. It ends the run if the lines can prove nothing.
-func (a *Arena) studyWorker(ctx context.Context) error {
-	w := a.worker
+// study watches the worker before the first fault. It ends the run if the lines can prove nothing.
+func (w *worker) study(ctx context.Context) error {
 	withBatches := func(n int) []string {
 		return w.keysWhere(func(_ string, p *progress) bool { return p.batches >= n })
 	}
 	unknown := func(format string, args ...any) history.Event {
 		return history.Event{Kind: history.Note, F: history.Inconclusive, Msg: fmt.Sprintf(format, args...) + ". " + bufferAdvice}
 	}
-	defer a.waiting("lines that match --work", a.cfg.Start)()
-	printed := until(ctx, a.cfg.Start, func() bool { return len(withBatches(1)) > 0 })
+	defer w.fleet.waiting("lines that match --work", w.cfg.Start)()
+	printed := until(ctx, w.cfg.Start, func() bool { return len(withBatches(1)) > 0 })
 	period, batch := time.Duration(0), 0
-	for try := 0; printed && try < 4 && (period == 0 || period > a.cfg.TTL/3); try++ { // a stall or a handover can spoil one measurement
-		period, batch = w.measure(ctx, a.cfg.TTL)
+	for try := 0; printed && try < 4 && (period == 0 || period > w.cfg.TTL/3); try++ { // a stall or a handover can spoil one measurement
+		period, batch = w.measure(ctx, w.cfg.TTL)
 	}
-	period = cmp.Or(period, a.cfg.TTL)
-	w.period = min(period, a.cfg.TTL) // rarer lines prove no overlap
+	period = cmp.Or(period, w.cfg.TTL)
+	w.period = min(period, w.cfg.TTL) // rarer lines prove no overlap
 	w.steady = withBatches(history.SteadyLines)
 	if rare := len(withBatches(1)) - len(w.steady); rare > 0 {
-		a.untested("%d keys with too few lines before the first fault: their work need not resume", rare)
+		w.rec.untested("%d keys with too few lines before the first fault: their work need not resume", rare)
 	}
 	const fullBuffer = 20 // lines
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case !printed:
-		return a.conclude(unknown("no replica printed a line that matches %q within %v: compare the pattern with the logs in log/", w.pattern, a.cfg.Start))
+		return w.fleet.conclude(unknown("no replica printed a line that matches %q within %v: compare the pattern with the logs in log/", w.pattern, w.cfg.Start))
 	case len(w.steady) == 0:
-		return a.conclude(unknown("the lines of each key arrived too rarely to show an owner: print one at least every %v, and pass --once if the group is a job's ID", a.cfg.TTL/4))
-	case period > a.cfg.TTL/3 && (!w.once || batch > fullBuffer):
-		a.rec.write(unknown("lines arrive only every %v, which can hide a second worker: print one at least every %v, or raise the program's TTL and --ttl to %v",
-			period.Round(pollTime), a.cfg.TTL/4, (4 * period).Round(100*time.Millisecond)))
+		return w.fleet.conclude(unknown("the lines of each key arrived too rarely to show an owner: print one at least every %v, and pass --once if the group is a job's ID", w.cfg.TTL/4))
+	case period > w.cfg.TTL/3 && (!w.once || batch > fullBuffer):
+		w.rec.write(unknown("lines arrive only every %v, which can hide a second worker: print one at least every %v, or raise the program's TTL and --ttl to %v",
+			period.Round(pollTime), w.cfg.TTL/4, (4 * period).Round(100*time.Millisecond)))
 	}
 	return nil
 }
 
-// owned returns the keys of which a replica has printed the last line.
-func (w *worker) owned(replica string) []string {
+// ownedBy returns the keys of which a replica has printed the last line.
+func (w *worker) ownedBy(r Replica, _ []string) []string {
 	return w.keysWhere(func(key string, p *progress) bool {
-		return p.last.Node == replica && slices.Contains(w.steady, key)
+		return p.last.Node == r.Name && slices.Contains(w.steady, key)
 	})
+}
+
+func (w *worker) stalled(_ context.Context, t *attempt) []string {
+	if w.once { // jobs have no owner
+		return w.steady
+	}
+	return w.ownedBy(t.victim, nil)
+}
+
+func (w *worker) awaitServed(ctx context.Context, m *aimer, _ []string, _ Replica) error {
+	return w.awaitResumed(ctx, m.limit)
+}
+
+func (w *worker) verify(ctx context.Context, m *aimer, _ []string, _ Replica) error {
+	w.observe(ctx)
+	return w.awaitResumed(ctx, m.limit)
+}
+
+func (w *worker) watchRivals(ctx context.Context) error {
+	w.observe(ctx)
+	return nil
 }
 
 // awaitLines waits until one of some replicas has printed a further line for each key. It returns the
@@ -104,47 +168,47 @@ func (w *worker) observe(ctx context.Context) {
 
 // awaitResumed waits for work on every key. No fault may be active. Without that work it ends the run,
 // a little after the limit, and the checker decides whether the machine can be the cause.
-func (a *Arena) awaitResumed(ctx context.Context, limit time.Duration) error {
-	defer a.waiting("the work to resume", limit)()
-	silent := a.worker.awaitLines(ctx, a.worker.steady, a.replicas, limit*5/4)
+func (w *worker) awaitResumed(ctx context.Context, limit time.Duration) error {
+	defer w.fleet.waiting("the work to resume", limit)()
+	silent := w.awaitLines(ctx, w.steady, w.fleet.replicas, limit*5/4)
 	if len(silent) == 0 || ctx.Err() != nil {
 		return nil
 	}
-	return a.conclude(history.Event{Kind: history.Note, F: history.Inconclusive, Msg: fmt.Sprintf("no replica resumed %s within %v", silent[0], limit)})
+	return w.fleet.conclude(history.Event{Kind: history.Note, F: history.Inconclusive, Msg: fmt.Sprintf("no replica resumed %s within %v", silent[0], limit)})
 }
 
-// awaitOtherWorker is [attempt.takeOver] for a worker. The fault then lasts beyond the victim's
+// awaitTakeover waits for a line of each key from another replica. The fault then lasts beyond the victim's
 // lease, which it may hold although others work, as for one job.
-func (t *attempt) awaitOtherWorker(ctx context.Context, keys []string, limit time.Duration) error {
+func (w *worker) awaitTakeover(ctx context.Context, t *attempt, keys []string, limit time.Duration) error {
 	if len(keys) == 0 {
 		return errNotOwner
 	}
-	if silent := t.worker.awaitLines(ctx, keys, t.others, limit); len(silent) > 0 {
+	if silent := w.awaitLines(ctx, keys, t.others, limit); len(silent) > 0 {
 		return t.unserved(silent[0], t.victim, limit)
 	}
 	if t.scenario == plan.LateRenewal { // the victim is still running
-		t.worker.observe(ctx)
+		w.observe(ctx)
 	}
 	nemesis.Sleep(ctx, time.Until(t.hitAt.Add(t.ttl*5/4)))
 	return nil
 }
 
-// pauseWorker pauses the victim until another replica works on its keys.
-func (t *attempt) pauseWorker(ctx context.Context) error {
-	nemesis.Sleep(ctx, time.Duration(t.rng.Int64N(int64(t.worker.period)+1))) // it has just printed a line
+// pauseOwner pauses the victim until another replica works on its keys.
+func (w *worker) pauseOwner(ctx context.Context, t *attempt) error {
+	nemesis.Sleep(ctx, time.Duration(t.aimer.rng.Int64N(int64(w.period)+1))) // it has just printed a line
 	if _, err := t.hold(ctx, t.victim); err != nil {
 		return err
 	}
 	t.noteEpochs()
 	defer t.expireSessions(ctx)()
-	return t.takeOver(ctx, t.stalled(ctx), t.limit)
+	return t.takeOver(ctx, t.workload.stalled(ctx, t), t.limit)
 }
 
 // pauseInTurn is the late write of a worker. It takes the work from as many owners as there are
 // replicas, and restarts none, so that it shows if former owners do not compete again.
-func (t *attempt) pauseInTurn(ctx context.Context) error {
-	for range t.replicas {
-		missed := t.pauseWorker(ctx)
+func (w *worker) pauseInTurn(ctx context.Context, t *attempt) error {
+	for range t.fleet.replicas {
+		missed := w.pauseOwner(ctx, t)
 		if err := t.aimAgain(ctx); err != nil {
 			return err
 		}
@@ -157,7 +221,7 @@ func (t *attempt) pauseInTurn(ctx context.Context) error {
 
 // pauseStandbys is the overlap of a worker. The sessions of the waiting replicas expire before the
 // owner's, so that it shows if they rely on a place in the queue that they have lost.
-func (t *attempt) pauseStandbys(ctx context.Context) error {
+func (w *worker) pauseStandbys(ctx context.Context, t *attempt) error {
 	for _, r := range t.others {
 		if _, err := t.hold(ctx, r); err != nil {
 			return err
@@ -167,16 +231,5 @@ func (t *attempt) pauseStandbys(ctx context.Context) error {
 	if err := t.aimAgain(ctx); err != nil {
 		return err
 	}
-	return t.pauseWorker(ctx)
-}
-
-// finishWorker watches the worker after the last fault.
-func (a *Arena) finishWorker(ctx context.Context, p *plan.Plan) error {
-	a.rec.write(history.Event{Kind: history.Phase, F: history.PhaseLiveness})
-	a.worker.observe(ctx)
-	if err := a.awaitResumed(ctx, time.Duration(p.Available)); err != nil {
-		return err
-	}
-	a.awaitSteady(ctx)
-	return a.awaitReady(ctx)
+	return w.pauseOwner(ctx, t)
 }
