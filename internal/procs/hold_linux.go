@@ -103,7 +103,7 @@ func (t *tracer) trace() error {
 	for polls := 0; len(t.held) == 0 && time.Since(t.start) < maxLimits*t.Limit && (polls < minPolls || t.passed > 0 || time.Since(t.start) < t.Limit); polls++ {
 		t.poll(unix.PTRACE_SYSCALL)
 	}
-	for polls, end := 0, time.Now().Add(t.Limit/4); len(t.held) > 0 && polls < gatherPolls && time.Now().Before(end); polls++ {
+	for polls, first := 0, time.Now(); len(t.held) > 0 && t.gathers(polls, time.Since(first)); polls++ {
 		t.poll(unix.PTRACE_SYSCALL)
 	}
 	for tid := range t.running {
@@ -116,6 +116,11 @@ func (t *tracer) trace() error {
 		return fmt.Errorf("the owner sent nothing to a store within %v", t.Limit)
 	}
 	return nil
+}
+
+// gathers reports whether to wait for further writes after the first.
+func (t *tracer) gathers(polls int, waited time.Duration) bool {
+	return polls < gatherPolls && waited < t.Limit/4 || len(t.held) < t.Expected && waited < t.Limit/2
 }
 
 // attach starts to trace new threads. It returns the last error.
@@ -188,6 +193,10 @@ func (t *tracer) entersWrite(tid int) bool {
 	}
 	switch call.number {
 	case unix.SYS_WRITE, unix.SYS_WRITEV, unix.SYS_PWRITE64, unix.SYS_SENDTO, unix.SYS_SENDMSG, unix.SYS_FCNTL:
+	case unix.SYS_OPENAT:
+		return t.Creations && call.args[2]&unix.O_CREAT != 0 && t.isNewPath(tid, call.args)
+	case unix.SYS_MKDIRAT:
+		return t.Creations && t.isNewPath(tid, call.args)
 	default:
 		return false
 	}
@@ -212,14 +221,36 @@ func (t *tracer) entersWrite(tid int) bool {
 	return writes
 }
 
-// isNewFile reports whether an open file is in the shared directory and still empty. SQLite
-// writes its journals under a lock, which would block the successor.
+// isNewFile reports whether an open file is in the shared directory and still empty.
 func (t *tracer) isNewFile(name, link string) bool {
-	if t.Shared == "" || !strings.HasPrefix(name, t.Shared+"/") || strings.HasSuffix(name, "-journal") || strings.HasSuffix(name, "-wal") {
+	if t.Shared == "" || !strings.HasPrefix(name, t.Shared+"/") || isJournal(name) {
 		return false
 	}
 	info, err := os.Stat(link)
 	return err == nil && info.Mode().IsRegular() && info.Size() == 0
+}
+
+// isNewPath reports whether the first two arguments of a call such as openat name a file in the
+// shared directory that does not exist yet.
+func (t *tracer) isNewPath(tid int, args [6]uint64) bool {
+	var text [1024]byte
+	peek(tid, uintptr(args[1]), &text) // it fails if unreadable memory follows the path, but has copied the path
+	path := unix.ByteSliceToString(text[:])
+	if fd := int32(args[0]); !filepath.IsAbs(path) && fd == unix.AT_FDCWD {
+		path = fmt.Sprintf("/proc/%d/cwd/%s", tid, path)
+	} else if !filepath.IsAbs(path) {
+		path = fmt.Sprintf("/proc/%d/fd/%d/%s", tid, fd, path)
+	}
+	if _, err := os.Lstat(path); err == nil || isJournal(path) {
+		return false
+	}
+	dir, _ := filepath.EvalSymlinks(filepath.Dir(path)) // without that directory, the call creates nothing
+	return t.Shared != "" && strings.HasPrefix(dir+"/", t.Shared+"/")
+}
+
+// isJournal reports whether SQLite writes a file under a lock, which would block the successor.
+func isJournal(name string) bool {
+	return strings.HasSuffix(name, "-journal") || strings.HasSuffix(name, "-wal") || strings.HasSuffix(name, "-shm")
 }
 
 // locksSQLite reports whether the arguments of fcntl take the first lock of a write.

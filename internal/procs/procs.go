@@ -32,6 +32,11 @@ type Target struct {
 	Shared    string        // a directory whose new files are writes, or empty
 	Limit     time.Duration // how long to wait for a write
 
+	// Creations makes the creation of a file in Shared a write already, because a seal can be an empty file.
+	Creations bool
+	// Expected is the number of concurrent writes. After the first, HoldWrites waits a while for that many.
+	Expected int
+
 	// IsWrite, if it is set, recognizes some of the messages that are writes. HoldWrites
 	// then lets a few other messages pass, which may be reads or requests for a lock.
 	IsWrite func(message []byte) bool

@@ -192,6 +192,11 @@ func (j *Judgement) weigh(h *history.History) {
 			j.doubt(c.lack())
 		}
 	}
+	for i := range h.Events {
+		if e := &h.Events[i]; e.Kind == history.Note && e.F == history.Overloaded && j.Verdict == Unknown {
+			j.doubt(e.Msg)
+		}
+	}
 }
 
 func (j *Judgement) doubt(reason string) {

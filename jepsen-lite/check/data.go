@@ -21,6 +21,7 @@ import (
 // W5: what was read once within an epoch stays. W6: a seal never falls: no
 // write finds one below its own epoch, which its tenure's recovery had sealed.
 // W7: nothing is read twice. W8: no later tenure reads the data of a deleted tenant.
+// W9: the store refuses a dead owner's write after a successor has served the key.
 // A write without an acknowledgement may be there or
 // not, and one that was refused for good is not. Of a fleet that is looked at from
 // outside, all puts and lists are of one copy. It can't see who held the key when,
@@ -44,6 +45,11 @@ func checkData(h *history.History, f *Finding) {
 		return
 	}
 	all := copiesByKey(h)
+	for i := range h.Events {
+		if e := &h.Events[i]; e.Kind == history.Note && e.F == history.Delivered && all[e.Key] != nil {
+			f.unfenced(all[e.Key], e)
+		}
+	}
 	for _, key := range keysOf(all) {
 		c := all[key]
 		f.sealFell(c)

@@ -46,6 +46,7 @@ type aimer struct {
 	next       Replica // the replica that most likely owns a key
 
 	holds       holdRecord
+	steps       stepLog
 	impacts     map[string]*impact // by the name of a deployment's scenario
 	suspensions atomic.Int32       // of [requests.readEverywhere]
 }
@@ -55,6 +56,7 @@ func newAimer(a *Arena, p *plan.Plan) *aimer {
 		arena: a, target: newTarget(a), cfg: a.cfg, rec: a.rec, fleet: a.fleet, workload: a.workload, traits: a.workload.traits(),
 		rng: rand.New(rand.NewPCG(p.Seed, 0x61696d)), ttl: time.Duration(p.TTL), limit: time.Duration(p.Available),
 	}
+	m.steps = make(stepLog)
 	m.impacts = make(map[string]*impact)
 	m.next = a.fleet.replicas[m.rng.IntN(len(a.fleet.replicas))]
 	return m
@@ -71,6 +73,7 @@ func (a *Arena) aim(ctx context.Context, p *plan.Plan) error {
 	start, planned := time.Now(), p.AimedTime()
 	achieved, stuck := make(map[string]bool), false
 	repeated := make(map[string]bool) // the scenarios that have succeeded with the current releases
+	planLength := len(queue)          // without the extra late writes
 	var deploying time.Duration
 	defer m.noteImpacts()
 	for i := 0; i < len(queue); i++ {
@@ -100,17 +103,22 @@ func (a *Arena) aim(ctx context.Context, p *plan.Plan) error {
 				stuck = true
 			case err != nil:
 				return fmt.Errorf("%s: %w", name, err)
+			case m.steps.needsAnotherTry(name):
+				queue = slices.Insert(queue, i+1, name)
+				planLength++
+				repeated[name] = false
 			}
 		}
 		// A rollout takes the place of the second late write, unless that one could try another way.
 		displaced := name == plan.Rollout && !m.holds.certain && len(m.holds.at) > 0 && m.holds.count == 1
-		if i == len(queue)-1 && (displaced || m.holds.failure() != nil) && len(queue) < len(p.Aimed)+extraLateWrites {
+		if i == len(queue)-1 && (displaced || m.holds.failure() != nil) && len(queue) < planLength+extraLateWrites {
 			queue = append(queue, plan.LateWrite)
 		}
 	}
 	achieved[plan.LateWrite] = achieved[plan.LateWrite] && m.holds.failure() == nil
 	for _, name := range required {
-		if achieved[name] {
+		missed := m.noteStep(name)
+		if achieved[name] && !missed {
 			m.rec.write(history.Event{Kind: history.Note, F: history.Achieved, Msg: name})
 		}
 	}
@@ -171,7 +179,6 @@ func (m *aimer) run(ctx context.Context, name string) error {
 		t.aimAt(untried[i])
 		t.again = n >= len(m.fleet.replicas)
 		untried = slices.Delete(untried, i, i+1)
-		t.chooseIdleKeys()
 		err := m.workload.play(ctx, t)
 		if failed := t.finish(ctx); failed != nil {
 			return failed

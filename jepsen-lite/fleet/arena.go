@@ -74,6 +74,8 @@ type Arena struct {
 	fleet    *supervisor
 	workload workload
 
+	stopWatchingLoad func()
+
 	power        *power // nil unless kills lose unsynced data
 	powerProblem string // why they cannot
 
@@ -109,6 +111,7 @@ func Open(ctx context.Context, c Config) (*Arena, error) {
 		newWorkload = newWorker
 	}
 	a := newArena(c, relay.NewAt(host), newWorkload)
+	a.stopWatchingLoad = background(context.Background(), a.rec.watchLoad)
 	if err := a.untilFailure(ctx, a.open); err != nil && !isConclusion(err) {
 		return nil, errors.Join(err, a.Close())
 	}
@@ -189,6 +192,7 @@ func (a *Arena) Close() error {
 	}
 	a.fleet.asking.Wait()
 	a.workload.close()
+	a.stopWatchingLoad()
 	if a.power != nil {
 		a.power.disk.Close()
 	}
@@ -299,6 +303,7 @@ func (a *Arena) Carry(ctx context.Context, p *plan.Plan, out *history.Writer, te
 	go func() { atStart <- a.fleet.directLinks(first) }() // it takes seconds on a host with many sockets
 	err := a.untilFailure(ctx, func(ctx context.Context) error { return a.phases(ctx, p) })
 	a.workload.close()
+	a.stopWatchingLoad()
 	direct := append(<-atStart, a.fleet.directLinks(a.fleet.replicas)...)
 	a.noteUncutLinks(direct)
 	a.noteMissedFaults(direct)
@@ -312,8 +317,8 @@ func (a *Arena) Carry(ctx context.Context, p *plan.Plan, out *history.Writer, te
 	return a.rec.failure()
 }
 
-// historyVersion is the format of a fleet's history. An older checker would refuse [history.Terms.Started].
-const historyVersion = 7
+// historyVersion is the format of a fleet's history. An older checker would ignore [history.Delivered].
+const historyVersion = 8
 
 // suits reports a plan that is not for this fleet.
 func (a *Arena) suits(p *plan.Plan) error {

@@ -53,11 +53,12 @@ func (m *aimer) newAttempt(scenario string, keys []string) *attempt {
 func (t *attempt) aimAt(victim Replica) {
 	t.victim = victim
 	t.others = t.fleet.except(victim)
+	t.chooseIdleKeys()
 }
 
 // lateWrite makes a write arrive after the successor's, and then reopens the keys.
 func (t *attempt) lateWrite(ctx context.Context) error {
-	resume, owned, err := t.freeze(ctx, t.others)
+	resume, owned, err := t.freeze(ctx, true)
 	if err != nil {
 		return err
 	}
@@ -139,18 +140,26 @@ func (t *attempt) crash(ctx context.Context) error {
 			t.followKeys()
 		}
 	}
-	if err := t.slowElections(ctx); err != nil {
+	if t.canDeliverLate() {
+		return t.deliverLate(ctx)
+	}
+	if err := t.killVictim(ctx); err != nil {
 		return err
 	}
-	t.noteEpochs()
-	if _, err := t.inject(ctx, plan.Fault{Kind: plan.KillHolder, Targets: []string{t.victim.Name}}); err != nil {
-		return err
-	}
-	t.stopStreams()
 	if !t.traits.epochs {
 		return t.takeOver(ctx, t.workload.stalled(ctx, t), t.limit)
 	}
 	return t.takeOver(ctx, t.keys, t.limit) // a crashed owner's lease may be released immediately
+}
+
+func (t *attempt) killVictim(ctx context.Context) error {
+	if err := t.slowElections(ctx); err != nil {
+		return err
+	}
+	t.noteEpochs()
+	_, err := t.inject(ctx, plan.Fault{Kind: plan.KillHolder, Targets: []string{t.victim.Name}})
+	t.stopStreams()
+	return err
 }
 
 // followKeys aims at the likely owner of the keys that have moved since [attempt.noteEpochs].
@@ -183,8 +192,8 @@ func (t *attempt) burst(ctx context.Context, forwarders []Replica) *stream {
 }
 
 // freeze pauses the victim with writes in flight, and returns the keys that it owns.
-func (t *attempt) freeze(ctx context.Context, forwarders []Replica) (resume nemesis.Heal, owned []string, err error) {
-	if resume, err = t.pauseMidWrite(ctx, forwarders); err != nil {
+func (t *attempt) freeze(ctx context.Context, forwarded bool) (resume nemesis.Heal, owned []string, err error) {
+	if resume, err = t.pauseMidWrite(ctx, forwarded); err != nil {
 		return nil, nil, err
 	}
 	t.stopStreams()

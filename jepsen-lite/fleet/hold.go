@@ -58,6 +58,7 @@ type holdRecord struct {
 	certain   bool
 	at        []string
 	unsuited  error // why no way applied
+	unrelayed bool  // no replica's writes wait for a server behind a relay
 	first     way   // the way to try first
 }
 
@@ -116,15 +117,18 @@ func (m *aimer) noteHolds() {
 
 // pauseMidWrite pauses the victim between a lease check and the write that follows it, which
 // can be a tiny part of a request. It uses the first way that applies, and stores the result
-// in t.held. The forwarders keep further writes in flight.
-func (t *attempt) pauseMidWrite(ctx context.Context, forwarders []Replica) (resume nemesis.Heal, err error) {
+// in t.held. If forwarded is set, the other replicas keep further writes in flight.
+func (t *attempt) pauseMidWrite(ctx context.Context, forwarded bool) (resume nemesis.Heal, err error) {
 	var reasons []string
 	var ruledOut bool
 	for _, w := range []way{t.aimer.holds.first, (t.aimer.holds.first + 1) % inCluster, inCluster} {
-		if w == inProcess {
-			t.held, err = t.holdInProcess(ctx, forwarders)
-		} else {
-			t.held, err = t.holdInRelay(ctx, w, forwarders)
+		switch w {
+		case inRelay:
+			t.held, err = t.holdAtOwner(ctx, forwarded)
+		case inProcess:
+			t.held, err = t.holdInProcess(ctx, t.forwarders(forwarded))
+		case inCluster:
+			t.held, err = t.holdInRelay(ctx, w, t.forwarders(forwarded))
 		}
 		if err != nil {
 			return nil, fmt.Errorf("pause %s: %w", t.victim.Name, err)
@@ -151,6 +155,29 @@ func (t *attempt) pauseMidWrite(ctx context.Context, forwarders []Replica) (resu
 		}
 		return errors.Join(err, t.fleet.resume(ctx, t.victim))
 	}), nil
+}
+
+func (t *attempt) forwarders(forwarded bool) []Replica {
+	if forwarded {
+		return t.others
+	}
+	return nil
+}
+
+// holdAtOwner holds writes in the relay to a store. The writes of a replica that only forwards do not
+// wait for its relay, so it then makes the next replica the victim.
+func (t *attempt) holdAtOwner(ctx context.Context, forwarded bool) (h hold, err error) {
+	first, holds := t.victim, &t.aimer.holds
+	for _, r := range append([]Replica{first}, t.others...) {
+		t.aimAt(r)
+		h, err = t.holdInRelay(ctx, inRelay, t.forwarders(forwarded))
+		if err != nil || holds.unrelayed || !errors.Is(h.err, errors.ErrUnsupported) {
+			return h, err
+		}
+	}
+	t.aimAt(first)
+	holds.unrelayed = !holds.succeeded[inRelay]
+	return h, nil
 }
 
 // holdInRelay holds the victim's messages to its servers, from one with a write's value if possible.

@@ -149,3 +149,14 @@ func TestLockServersHaveAnyName(t *testing.T) {
 		}
 	}
 }
+
+// In this service, every replica forwards to r1, which alone writes to the store.
+func TestHoldMovesOnFromAReplicaThatOnlyForwards(t *testing.T) {
+	try, last := relayedAttempt(t, "db")
+	try.fleet.replicas = []Replica{r2, r1}
+	try.aimAt(r2)
+	h, err := try.holdAtOwner(t.Context(), false)
+	if err != nil || !h.certain || try.victim.Name != "r1" || last() != "get" {
+		t.Errorf("got %+v, %v at %s after the step %q; want a certain hold at r1", h, err, try.victim.Name, last())
+	}
+}

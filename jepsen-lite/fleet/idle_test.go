@@ -73,7 +73,7 @@ func TestPausedOwnerHasKeysWithoutAWrite(t *testing.T) {
 				try.keys = append(try.keys, fmt.Sprint("k", i))
 			}
 			try.chooseIdleKeys()
-			_, owned, err := try.freeze(t.Context(), try.others)
+			_, owned, err := try.freeze(t.Context(), true)
 			if err == nil {
 				owned, err = try.takeOverSome(t.Context(), owned)
 			}

@@ -143,7 +143,11 @@ func (t *attempt) holdInProcess(ctx context.Context, forwarders []Replica) (hold
 	idle, before := listFiles(t.victim.Shared), directoryTimes(t.victim.Shared)
 	writers := t.burst(ctx, forwarders)
 	start, served := time.Now(), writers.successes.Load()
-	h := t.holdThreads(t.victim, len(idle) > 0, func() { // earlier writes were not traced
+	expected := 0
+	if t.scenario == plan.Overlap { // which needs a held write for as many keys as possible
+		expected = len(t.workload.ownedBy(t.victim, t.busyKeys()))
+	}
+	h := t.holdThreads(t.victim, len(idle) > 0, expected, func() { // earlier writes were not traced
 		start = time.Now()
 		served = writers.successes.Load()
 	})
@@ -219,11 +223,12 @@ func (t *attempt) pauseAtNewFile(ctx context.Context, idle listing) (unfinished 
 
 // holdThreads stops a replica's threads that are about to write, if the harness has started
 // its processes.
-func (t *attempt) holdThreads(r Replica, hasFiles bool, attached func()) (h hold) {
+func (t *attempt) holdThreads(r Replica, hasFiles bool, expected int, attached func()) (h hold) {
 	isWrite := func(message []byte) bool { return t.workload.keyIn(message) != "" }
-	target := procs.Target{Processes: t.fleet.processesOf(r.Name), Dir: r.Dir, Limit: t.ttl / 2, IsWrite: isWrite, Attached: attached}
+	target := procs.Target{Processes: t.fleet.processesOf(r.Name), Dir: r.Dir, Limit: t.ttl / 2, Expected: expected, IsWrite: isWrite, Attached: attached}
 	if hasFiles {
 		target.Shared = r.Shared
+		target.Creations = r.Name != t.victim.Name // a successor must stop before its seal
 	}
 	if a, ok := t.cfg.Adapter.(interface{ PausedProcesses(Replica) procs.IDs }); ok { // the command's
 		target.Processes = a.PausedProcesses(r)

@@ -86,6 +86,12 @@ func (t *attempt) isolate(ctx context.Context, from []string) error {
 	arrived := time.Now().Add(t.ttl / 3) // the delayed responses
 	t.stream(ctx, t.workload.read, t.keys, []Replica{t.victim}, t.ttl/50)
 	owned := t.workload.stalled(ctx, t)
+	// Peers that connect to the victim directly forward to it despite the partition. No key then
+	// stalls before the victim's leases expire, and only the epochs show which keys it owned.
+	forwarded := len(owned) == 0 && t.traits.epochs && len(t.fleet.directLinks(t.fleet.replicas)) > 0
+	if forwarded {
+		owned = t.keys
+	}
 	limit := 2*t.ttl + time.Second // short, because there is no takeover if renewals bypass the relays
 	if len(owned) > 0 && len(t.fleet.peerLinks(t.fleet.replicas)) > 0 {
 		// The victim must not learn of its successor from its peers, which may first need an election.
@@ -94,6 +100,9 @@ func (t *attempt) isolate(ctx context.Context, from []string) error {
 			return err
 		}
 		limit += electionTime
+	}
+	if forwarded {
+		nemesis.Sleep(ctx, t.ttl)
 	}
 	if err := t.takeOver(ctx, owned, min(t.limit, limit)); err != nil {
 		return err
@@ -198,6 +207,5 @@ func (t *attempt) aimAgain(ctx context.Context) error {
 		return err
 	}
 	t.aimAt(t.fleet.replicas[t.aimer.likelyOwner(t.fleet.replicas, t.keys)])
-	t.chooseIdleKeys()
 	return nil
 }

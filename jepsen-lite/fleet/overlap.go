@@ -1,12 +1,16 @@
 package fleet
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"slices"
 	"sync"
 	"time"
 
 	"example.com/tenure/jepsen-lite/nemesis"
+	"example.com/tenure/jepsen-lite/plan"
 )
 
 // overlap lands the old owner's writes after its successor has read the keys, and before the
@@ -15,11 +19,11 @@ import (
 // also between two earlier steps, such as a read and a seal.
 func (t *attempt) overlap(ctx context.Context) error {
 	defer t.aimer.suspendReaders()() // a read, like a forwarded write, would open the keys too early
-	resume, owned, err := t.freeze(ctx, nil)
+	resume, owned, err := t.freeze(ctx, false)
 	if err != nil {
 		return err
 	}
-	first := max(0, slices.IndexFunc(owned, t.isVictims))
+	first := t.firstToOpen(owned)
 	owned[0], owned[first] = owned[first], owned[0]
 	var toStore []string
 	if t.held.way != inProcess && t.held.err == nil {
@@ -32,8 +36,10 @@ func (t *attempt) overlap(ctx context.Context) error {
 		if _, err := t.takeOverSome(ctx, owned); err != nil {
 			return err
 		}
+		t.aimer.steps.add(plan.Overlap, cmp.Or(t.held.err, errors.New("no successor opened a key in time to be paused")))
 		return t.wake(ctx, resume)
 	}
+	nemesis.Sleep(ctx, time.Until(t.hitAt.Add(t.ttl))) // a key whose own lease is still valid would go to the victim
 	steps := t.setTrap(toStore)
 	if len(toStore) > 0 {
 		_, _, err = t.stagger(ctx, opened.through, owned[1:], toStore)
@@ -45,10 +51,29 @@ func (t *attempt) overlap(ctx context.Context) error {
 		return err
 	}
 	err = t.wake(ctx, resume)
+	t.aimer.steps.add(plan.Overlap, t.missedOverlap(owned))
 	// The old owner may not acknowledge its write. Then only a read before the successor's write shows it.
 	steps.release()
 	persistAll(ctx, t.workload.read, owned, append([]Replica{t.victim}, t.others...), t.ttl/2, t.ttl/4)
 	return err
+}
+
+// firstToOpen returns the index of the key that shows when the takeover is possible. That key is open
+// too early for the race, so it should have no held write, unless the relay must recognize it.
+func (t *attempt) firstToOpen(owned []string) int {
+	idle := slices.IndexFunc(owned, func(key string) bool { return t.isVictims(key) && slices.Contains(t.idle, key) })
+	if idle >= 0 {
+		return idle
+	}
+	return max(0, slices.IndexFunc(owned, t.isVictims))
+}
+
+// missedOverlap returns why no write of the victim can have landed while its key was being opened, or nil.
+func (t *attempt) missedOverlap(owned []string) error {
+	if t.held.err == nil && len(owned) < 2 {
+		return inapplicable("the paused replica owned only one key. Use more --keys")
+	}
+	return t.held.err
 }
 
 // isVictims reports whether the victim seems to own a key. Other keys stall too if it was the leader.
@@ -84,7 +109,8 @@ func (t *attempt) awaitSuccessor(ctx context.Context, key string, tr *trap) (suc
 		}
 		return Ack{}, waiting.Err()
 	}
-	done, _ := persistAll(ctx, probe, []string{key}, t.others, t.ttl, min(t.limit, t.ttl*5/2))
+	patience := t.ttl * 5 / 2 * time.Duration(1+t.aimer.steps[plan.Overlap].tries)
+	done, _ := persistAll(ctx, probe, []string{key}, t.others, t.ttl, min(t.limit, patience))
 	return done[key], t.noteTakeovers(done)
 }
 
@@ -98,7 +124,10 @@ func (t *attempt) pauseSuccessor(ctx context.Context, opened success, keys []str
 		}
 	})
 	if t.held.err == nil && len(t.held.files) == 0 && len(keys) > 0 {
-		t.holdThreads(opened.through, len(listFiles(t.victim.Shared)) > 0, func() { go open() })
+		h := t.holdThreads(opened.through, len(listFiles(t.victim.Shared)) > 0, len(keys), func() { go open() })
+		if h.err != nil && !errors.Is(h.err, errors.ErrUnsupported) {
+			t.held.err = fmt.Errorf("the successor was not stopped: %w", h.err)
+		}
 	}
 	open()
 	_, err := t.hold(ctx, opened.through)

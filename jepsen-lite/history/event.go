@@ -92,8 +92,8 @@ const (
 // newestVersion is the newest history format. Version 2 adds the floor's state
 // and on-demand tenants, version 3 adds alarms, version 4 adds models, version 5 adds
 // [Terms.Once] and [LeftDown], version 6 adds rollouts, [Inconclusive] and the other notes about a run,
-// and version 7 adds [Terms.Started] and [Work].
-const newestVersion = 7
+// version 7 adds [Terms.Started] and [Work], and version 8 adds [Delivered], [Overloaded] and [Terms.Done].
+const newestVersion = 8
 
 // These limit what the lines of a worker prove.
 const (
@@ -113,12 +113,20 @@ const (
 	Untested    = "untested"     // Msg names a check or a scenario that the configuration leaves out, and what would enable it
 )
 
+// Delivered is the F of a [Note] about Node, which had served Key at Epoch. Its messages to the store were
+// held from Sent on, and it was killed. They arrived at Until, and Node stayed down until T.
+const Delivered = "delivered"
+
+// Done is the F of a [Work] event whose line shows the end of the job Req.
+const Done = "done"
+
 // What F says of a [Note] about the run of a service.
 const (
 	Exited       = "exited"       // Node exited although it was not stopped; Msg is its status
 	Measured     = "measured"     // Msg says what a deployment cost, or that Node had to be killed
 	Bypassed     = "bypassed"     // messages bypassed the fault of the same ID, so it does not count
 	Inconclusive = "inconclusive" // Msg says why the run cannot be valid
+	Overloaded   = "overloaded"   // Msg says how the machine was overloaded, which can explain an unknown verdict
 )
 
 // NoConnection is the Msg of a [Heal] if no connection used the fault's links, or if a rollout could not
@@ -289,6 +297,8 @@ type Terms struct {
 	Delay time.Duration `json:"delay,omitempty"`
 	// Once says that the work of [ModelLater], or a worker's job, must not run twice.
 	Once bool `json:"once,omitempty"`
+	// Done says that a worker's lines show the start and the end of each job, and that jobs must not overlap.
+	Done bool `json:"done,omitempty"`
 	// Period is the usual time between two [Work] events of a key, before the first fault.
 	Period time.Duration `json:"period,omitempty"`
 }
