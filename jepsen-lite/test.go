@@ -107,6 +107,13 @@ type Config struct {
 	// replicas may work at the same time, and the work must resume after each fault. A group in the
 	// pattern names the key. With Once, the group is a job's ID instead, which must not appear twice.
 	Work *regexp.Regexp
+	// Done matches the line at the end of a job, and Work then matches the one at its start. The group of
+	// both is the job's ID. Jobs on different replicas must not overlap, and need print nothing in between.
+	Done *regexp.Regexp
+
+	// FaultCommand is a fault of your own, such as a restart of the lock server. The run calls it three
+	// times, with a likely owner. An error, or a call that takes longer than Start, makes the verdict unknown.
+	FaultCommand func(ctx context.Context, r Replica) error
 
 	// Relays names the other servers that replicas use, as HOST:PORT. A replica that
 	// dials the address in [Replica.Relays] instead gets network faults on that link.
@@ -164,13 +171,15 @@ type Config struct {
 
 	// Faults restricts the kinds of faults; the default is all of [FleetFaults]. Aimed
 	// scenarios use all of these kinds, and the seed selects some for random faults. If none of
-	// the kinds in a list reaches the service, the verdict is unknown.
+	// the kinds in a list reaches the service, the verdict is unknown. The kind "command" alone
+	// leaves only FaultCommand.
 	Faults []string
 	// Seed determines the plan. Zero selects a random seed.
 	Seed uint64
 
 	// Dir is where the run's directory is created and kept. By default the run uses a
-	// temporary directory, which is kept unless the verdict is valid.
+	// temporary directory, which is kept unless the verdict is valid. With PowerLoss, that is
+	// in /var/tmp unless TMPDIR is set.
 	Dir string
 	// UnknownSkips skips the test instead of failing it if the verdict is unknown,
 	// as when a busy machine prevents a takeover.
@@ -257,7 +266,10 @@ func (c *Config) validate() error {
 		return err
 	}
 	for _, kind := range c.Faults {
-		if !slices.Contains(FleetFaults(), plan.FleetKind(kind)) {
+		if kind == plan.Command && c.FaultCommand == nil {
+			return invalid("Faults", kind, "used with --fault-command or Config.FaultCommand")
+		}
+		if kind != plan.Command && !slices.Contains(FleetFaults(), plan.FleetKind(kind)) {
 			return invalid("Faults", kind, "of %q", FleetFaults())
 		}
 	}
@@ -274,6 +286,8 @@ func (c *Config) validate() error {
 
 func (c *Config) validateWork() error {
 	switch {
+	case c.Work == nil && c.Done != nil:
+		return invalid("Done", c.Done, "used with --work or Config.Work, which matches the start of a job")
 	case c.Work == nil:
 	case c.Model != ModelSet:
 		return invalid("Model", c.Model, "left out for a worker")
@@ -281,8 +295,10 @@ func (c *Config) validateWork() error {
 		return invalid("Work", c.Work, "a pattern that needs some text of the line")
 	case c.Work.NumSubexp() > 1:
 		return invalid("Work", c.Work, "a pattern with at most one group; write the others as (?:...)")
-	case c.Once && c.Work.NumSubexp() == 0:
+	case (c.Once || c.Done != nil) && c.Work.NumSubexp() == 0:
 		return invalid("Work", c.Work, `a pattern with a group for the job's ID, such as 'sent job (\d+)'`)
+	case c.Done != nil && (c.Done.NumSubexp() != 1 || c.Done.MatchString("")):
+		return invalid("Done", c.Done, `a pattern with some text and one group for the job's ID, such as 'finished job (\d+)'`)
 	}
 	return nil
 }
@@ -340,10 +356,20 @@ func (r *run) fitsInto(t T) error {
 
 var unsafeInNames = regexp.MustCompile(`[^A-Za-z0-9._-]+`)
 
+// tempDir returns the parent of a temporary run, or "" for the default. Power failures need a disk,
+// and /tmp is often a tmpfs.
+func (c *Config) tempDir() string {
+	const onDisk = "/var/tmp"
+	if _, err := os.Stat(onDisk); err == nil && c.PowerLoss && os.Getenv("TMPDIR") == "" {
+		return onDisk
+	}
+	return ""
+}
+
 func (r *run) makeFolder() (err error) {
 	if r.cfg.Dir == "" {
 		r.own = true
-		r.dir, err = os.MkdirTemp("", "jepsen-lite-")
+		r.dir, err = os.MkdirTemp(r.cfg.tempDir(), "jepsen-lite-")
 		return err
 	}
 	name := unsafeInNames.ReplaceAllString(r.t.Name(), "-")
@@ -466,7 +492,7 @@ func (r *run) do(ctx context.Context) (*report.Report, error) {
 		Timeout: r.cfg.Timeout, Rate: r.cfg.Rate, Dir: r.dir, Kinds: kinds, Start: r.cfg.Start, Relays: r.cfg.Relays,
 		Model: r.cfg.Model, Delay: r.cfg.Delay, Once: r.cfg.Once, RelayHost: r.cfg.RelayHost, FreshKeys: r.defaultKeys, Init: r.cfg.Init, Ready: r.cfg.Ready, Logf: r.log,
 		Grace: r.cfg.Grace, Replace: r.cfg.Replace, Scale: r.cfg.Scale, Upgrade: r.cfg.Upgrade, NeedsFault: r.chosenFaults,
-		Work: r.cfg.Work, TTL: r.cfg.TTL, PowerLoss: r.cfg.PowerLoss,
+		Work: r.cfg.Work, Done: r.cfg.Done, FaultCommand: r.cfg.FaultCommand, TTL: r.cfg.TTL, Available: r.cfg.Available, PowerLoss: r.cfg.PowerLoss,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("start the fleet: %w", err)
@@ -526,7 +552,7 @@ func (r *run) plan(a *fleet.Arena) *plan.Plan {
 		Replicas: r.cfg.Replicas, Keys: a.Keys(), TTL: r.cfg.TTL, Available: r.cfg.Available,
 		Can: a.Kinds(), Owners: a.Owners(), Lists: a.Lists(), Worker: r.cfg.Work != nil, Aimed: true, Relays: slices.Sorted(maps.Keys(r.cfg.Relays)),
 		Rollout: r.chosenFaults || r.cfg.Replace || r.cfg.Duration >= defaultDuration, Upgrade: r.cfg.Upgrade, Scale: r.cfg.Scale > 0,
-		PowerLoss: r.cfg.PowerLoss,
+		PowerLoss: r.cfg.PowerLoss, Command: r.cfg.FaultCommand != nil,
 	}})
 }
 

@@ -9,6 +9,8 @@ import (
 	"maps"
 	"os"
 	"os/exec"
+	"path/filepath"
+	"strings"
 	"time"
 
 	"example.com/tenure/internal/input"
@@ -24,7 +26,7 @@ const commandTime = time.Minute
 
 // commands returns the words of the start command, and the templates of the others.
 func (s *replicas) commands() []string {
-	return append([]string{s.initCommand, s.upgradeCommand, s.killCommand, s.stopCommand, s.pauseCommand, s.resumeCommand}, s.command...)
+	return append([]string{s.initCommand, s.faultCommand, s.upgradeCommand, s.killCommand, s.stopCommand, s.pauseCommand, s.resumeCommand}, s.command...)
 }
 
 func (s *replicas) checkCommands() error {
@@ -71,14 +73,37 @@ func (s *replicas) execute(ctx context.Context, flag, template string, r jepsenl
 	return s.executeUntil(ctx, flag, template, r)
 }
 
-// executeUntil runs a template, and kills it when ctx is done.
-func (s *replicas) executeUntil(ctx context.Context, flag, template string, r jepsenlite.Replica) error {
+// killable is shell for a command that is killed with its descendants when ctx is done.
+func (s *replicas) killable(ctx context.Context, template string, r jepsenlite.Replica) *exec.Cmd {
 	cmd := s.shell(ctx, template, r)
 	cmd.Cancel = func() error {
 		descendants := procs.Descendants(cmd.Process.Pid)
 		defer signalAll(descendants, sigKill)
 		return cmd.Process.Kill()
 	}
+	return cmd
+}
+
+// runFaultCommand writes the output to a file, so that a server that the command starts can keep using it.
+func (s *replicas) runFaultCommand(ctx context.Context, r jepsenlite.Replica) error {
+	path := filepath.Join(filepath.Dir(r.Log), "fault-command.log")
+	log, err := os.OpenFile(path, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
+	if err != nil {
+		return err
+	}
+	defer log.Close()
+	cmd := s.killable(ctx, s.faultCommand, r)
+	cmd.Stdout, cmd.Stderr = log, log
+	if err := cmd.Run(); err != nil {
+		lines := strings.Split(strings.TrimSpace(procs.LastLines(path)), "\n")
+		return fmt.Errorf("%w, see %s %.300s", err, path, strings.TrimSpace(lines[len(lines)-1]))
+	}
+	return nil
+}
+
+// executeUntil runs a template, and kills it when ctx is done.
+func (s *replicas) executeUntil(ctx context.Context, flag, template string, r jepsenlite.Replica) error {
+	cmd := s.killable(ctx, template, r)
 	cmd.WaitDelay = time.Second // for a child that keeps the output open
 	if output, err := cmd.CombinedOutput(); err != nil && !errors.Is(err, exec.ErrWaitDelay) {
 		return fmt.Errorf("%s %q: %w: %.500s", flag, variablesOf(r, s.ttl).expand(template), errors.Join(err, ctx.Err()), bytes.TrimSpace(output))

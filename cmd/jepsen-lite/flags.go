@@ -64,7 +64,9 @@ func listFlag(flags *flag.FlagSet, name string, choices []string) *input.List {
 	flags.Func(name, "", func(text string) error {
 		for _, item := range input.Split(text) {
 			choice, err := input.Choice("name", item, choices...)
-			if err != nil {
+			if err != nil && item == plan.PowerLoss {
+				return errors.New("power failures have their own flag, --power-loss, which needs a COMMAND")
+			} else if err != nil {
 				return err
 			}
 			if !slices.Contains(chosen, choice) {

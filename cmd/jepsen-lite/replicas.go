@@ -35,6 +35,7 @@ type replicas struct {
 	// The templates of shell commands that replace signals, for replicas in containers.
 	killCommand, stopCommand, pauseCommand, resumeCommand string
 	initCommand                                           string // creates the cluster
+	faultCommand                                          string // is a fault of the user's own
 
 	running  sync.Map   // *replica by name
 	starting sync.Mutex // held until a new process is in running, because it can connect before that

@@ -47,6 +47,9 @@ func (f *requestFlags) templates() []string {
 
 func (f *requestFlags) configure(s *service, given map[string]bool) (err error) {
 	c := &s.config
+	if given["done"] {
+		return errors.New("--done needs --work, which matches the line at the start of a job")
+	}
 	if len(f.keys) > 0 {
 		c.Keys = f.keys
 	}

@@ -14,6 +14,7 @@ import (
 	"os/signal"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -46,7 +47,7 @@ type service struct {
 func isService(args []string) bool {
 	return slices.ContainsFunc(args, func(arg string) bool {
 		name, _, _ := strings.Cut(strings.TrimLeft(arg, "-"), "=")
-		return strings.HasPrefix(arg, "-") && (name == "write" || name == "read" || name == "work")
+		return strings.HasPrefix(arg, "-") && (name == "write" || name == "read" || name == "work" || name == "done")
 	}) || slices.Contains(args[:max(0, len(args)-1)], "--")
 }
 
@@ -139,7 +140,7 @@ func parseService(args []string) (*service, error) {
 	flags := flag.NewFlagSet("run", flag.ContinueOnError)
 	requests, worker := s.declareRequestFlags(flags), s.declareWorkerFlags(flags)
 	s.declareFleetFlags(flags)
-	faults := listFlag(flags, "faults", append(jepsenlite.FleetFaults(), plan.Kill, plan.Pause))
+	faults := listFlag(flags, "faults", append(jepsenlite.FleetFaults(), plan.Kill, plan.Pause, plan.Command))
 	flags.VisitAll(func(f *flag.Flag) { f.Value = recorded{f.Value, f.Name, &s.flags} })
 	s.declareRunFlags(flags)
 
@@ -179,6 +180,7 @@ func (s *service) declareFleetFlags(flags *flag.FlagSet) {
 	c := &s.config
 	flags.BoolVar(&c.Once, "once", false, "")
 	flags.StringVar(&s.initCommand, "init", "", "")
+	flags.StringVar(&s.faultCommand, "fault-command", "", "")
 	flags.Func("ready", "", func(text string) (err error) {
 		c.Ready = s.checkReady
 		s.ready, err = parseEndpoint(text, http.MethodGet)
@@ -247,6 +249,9 @@ func (s *service) setCommands() (err error) {
 			return s.executeUntil(ctx, "--init", s.initCommand, r)
 		}
 	}
+	if strings.TrimSpace(s.faultCommand) != "" {
+		s.config.FaultCommand = s.runFaultCommand
+	}
 	if s.signal != signalBoth && !canSplit() {
 		return fmt.Errorf("--signal %s needs Linux with /proc/PID/task/TID/children", s.signal)
 	}
@@ -254,12 +259,15 @@ func (s *service) setCommands() (err error) {
 }
 
 // ineffective returns a warning for each flag whose value acts as if the flag were absent, as after
-// an unset shell variable. An empty body or epoch has a meaning.
+// an unset shell variable, or is replaced by a later one. An empty body or epoch has a meaning.
 func ineffective(flags []string) (warnings []string) {
-	for _, given := range flags {
+	for i, given := range flags {
 		name, value, _ := strings.Cut(given, "=")
 		length, err := time.ParseDuration(value) // it also accepts 0 without a unit
+		replaces := func(later string) bool { return strings.HasPrefix(later, name+"=") && later != given }
 		switch {
+		case slices.ContainsFunc(flags[i+1:], replaces) && !slices.Contains(repeatable, name):
+			warnings = append(warnings, name+" is given more than once, and only the last one counts"+repeatAdvice[name])
 		case strings.TrimSpace(value) == "" && name != "--body" && name != "--epoch":
 			warnings = append(warnings, name+" is empty, so it has no effect: give it a value, or omit it")
 		case err == nil && length == 0 && slices.Contains(zeroIsDefault, name):
@@ -267,6 +275,13 @@ func ineffective(flags []string) (warnings []string) {
 		}
 	}
 	return warnings
+}
+
+var repeatable = []string{"--header", "--relay", "--refused", "--keys", "--faults"}
+
+var repeatAdvice = map[string]string{
+	"--work":          ": join the patterns with |, or test each in its own run",
+	"--fault-command": ": join the commands with &&, or test each in its own run",
 }
 
 var zeroIsDefault = []string{"--grace", "--duration", "--available", "--start-timeout", "--replicas", "--rate"}
@@ -337,6 +352,9 @@ type recorded struct {
 
 func (r recorded) Set(text string) error {
 	*r.list = append(*r.list, "--"+r.name+"="+text)
+	if _, err := strconv.ParseBool(text); err != nil && r.IsBoolFlag() {
+		return errors.New("must be true or false, or be given without a value")
+	}
 	return r.Value.Set(text)
 }
 

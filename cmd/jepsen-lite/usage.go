@@ -26,6 +26,8 @@ flags of run:
 flags of run with a COMMAND:
   --work PATTERN   test a worker without requests: a regular expression for the lines that it prints,
                    unbuffered and at least 4 times per TTL, while it works. A group names the key
+  --done PATTERN   test jobs: the line at a job's end, while --work matches the one at its start. The group
+                   of both is the job's ID. Jobs on different replicas must not overlap
   --model NAME     what a key is (default set):
                      set       a write adds {value}, and a read returns all values
                      register  a write stores {value}, and a read returns it
@@ -55,6 +57,8 @@ flags of run with a COMMAND:
   --upgrade TEXT   the new release's COMMAND, in quotes: upgrade, inject faults into the mixed fleet, roll back
   --power-loss     kills remove unsynced data from {dir}, and kills of all replicas also from {shared};
                    needs Linux, and --out on a file system such as ext4
+  --fault-command TEXT    shell command that is a fault of your own, such as a restart of the lock server;
+                   it runs three times, and must succeed within --start-timeout
   --kill TEXT      shell command that kills a replica instead of a signal, such as 'docker kill {name}';
                    COMMAND may then exit once it has started the replica
   --stop TEXT      shell command that stops a replica gracefully and waits, such as 'docker stop -t -1 {name}'
@@ -67,7 +71,7 @@ flags of run with a COMMAND:
   --duration D     about how long faults are injected (default 30s)
   --available D    limit for a takeover, and for recovery after the last fault (default 3 TTLs + 10s)
   --start-timeout D       limit for the service to start (default 1m, or 5s while it responds with 4xx)
-  --faults LIST    of partition, slow, throttle, reset, half-open, kill, pause and rollout (default all)
+  --faults LIST    of partition, slow, throttle, reset, half-open, kill, pause, rollout and command (default all)
   --seed N, --plan FILE
 
 placeholders in commands, URLs, bodies and headers:

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"flag"
 	"fmt"
 	"regexp"
@@ -11,10 +12,8 @@ type workerFlags struct{}
 
 func (s *service) declareWorkerFlags(flags *flag.FlagSet) workerFlags {
 	c := &s.config
-	flags.Func("work", "", func(text string) (err error) {
-		c.Work, err = regexp.Compile(text)
-		return err
-	})
+	patternVar(flags, &c.Work, "work")
+	patternVar(flags, &c.Done, "done")
 	return workerFlags{}
 }
 
@@ -27,4 +26,14 @@ func (workerFlags) configure(_ *service, given map[string]bool) error {
 		}
 	}
 	return nil
+}
+
+func patternVar(flags *flag.FlagSet, pattern **regexp.Regexp, name string) {
+	flags.Func(name, "", func(text string) (err error) {
+		if text == "" {
+			return errors.New("must be a regular expression that matches some text of the line")
+		}
+		*pattern, err = regexp.Compile(text)
+		return err
+	})
 }

@@ -9,10 +9,11 @@ import (
 )
 
 // work checks a worker's lines. K1: two replicas do not work on a key at the same time. K2: the work
-// resumes after the faults. K3: with [history.Terms.Once], which replaces K1, no job runs twice.
+// resumes after the faults. K3: with [history.Terms.Once], no job runs twice. K4: with
+// [history.Terms.Done], jobs on different replicas do not overlap. Each of the last two replaces K1.
 var work = Checker{
 	Name:  "work",
-	Sees:  "two replicas that work on one key at the same time, work that does not resume, and with --once a job that runs twice",
+	Sees:  "two replicas that work on one key at the same time, work that does not resume, with --once a job that runs twice, and with --done jobs that overlap",
 	Blind: "overlaps of fewer than three lines from each replica, and work that prints nothing",
 	Needs: history.TellsWork,
 	check: checkWork,
@@ -37,7 +38,10 @@ func checkWork(h *history.History, f *Finding) {
 	for _, key := range keysOf(lines) {
 		if h.Terms.Once {
 			f.repeatedJobs(lines[key])
-		} else {
+		}
+		if h.Terms.Done {
+			f.overlappingJobs(h, lines[key])
+		} else if !h.Terms.Once {
 			f.secondWorker(h.Terms, faults, lines[key])
 		}
 		f.stoppedWork(h, faults, lines[key])
@@ -47,6 +51,9 @@ func checkWork(h *history.History, f *Finding) {
 func (f *Finding) repeatedJobs(lines []*history.Event) {
 	first := make(map[string]*history.Event)
 	for _, e := range lines {
+		if e.F == history.Done {
+			continue
+		}
 		earlier := first[e.Req]
 		if earlier == nil {
 			first[e.Req] = e
@@ -85,11 +92,14 @@ func (f *Finding) secondWorker(terms *history.Terms, faults []history.Span, line
 	}
 }
 
-// interleaved returns the first lines of two replicas that alternate often and long enough, or nil.
+// interleaved returns the first stretch in which the lines of two replicas alternate often and long enough, or nil.
 // The count starts again when a replica has been silent or a fault begins, because the key can then
 // rightly have changed its owner.
 func interleaved(lines []*history.Event, faults []history.Span, silence time.Duration) (chain []*history.Event) {
 	previous := make(map[string]*history.Event)
+	proven := func() bool {
+		return len(chain) >= alternations && chain[len(chain)-1].Sent-chain[0].T >= history.ShortestOverlap
+	}
 	for _, e := range lines {
 		restart := previous[e.Node] == nil || e.Sent-previous[e.Node].T > silence
 		previous[e.Node] = e
@@ -97,16 +107,18 @@ func interleaved(lines []*history.Event, faults []history.Span, silence time.Dur
 			faults = faults[1:]
 			restart = true
 		}
-		if restart {
+		if restart && proven() {
+			return chain
+		} else if restart {
 			chain = []*history.Event{e}
 		} else if last := chain[len(chain)-1]; e.Node != last.Node && e.Sent >= last.T {
 			chain = append(chain, e)
 		}
-		if len(chain) >= alternations && e == chain[len(chain)-1] && e.Sent-chain[0].T >= history.ShortestOverlap {
-			return chain
-		}
 	}
-	return nil
+	if !proven() {
+		return nil
+	}
+	return chain
 }
 
 // stoppedWork reports a key that had regular lines before the first fault, and has none at the end.

@@ -90,11 +90,11 @@ func (a *Arena) aim(ctx context.Context, p *plan.Plan) error {
 		} else {
 			began := time.Now()
 			err := m.run(ctx, name)
-			if plan.IsDeployment(name) || name == plan.PowerLoss {
+			if plan.IsDeployment(name) || name == plan.PowerLoss || name == plan.Command {
 				deploying += time.Since(began)
 			}
 			achieved[name] = achieved[name] || err == nil
-			repeated[name] = repeated[name] || err == nil && name != plan.PowerLoss // each can be the one that loses data
+			repeated[name] = repeated[name] || err == nil && name != plan.PowerLoss && name != plan.Command // each can be the one that shows a bug
 			switch unserved := new(unservedError); {
 			case ctx.Err() != nil:
 				return nil

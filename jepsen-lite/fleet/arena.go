@@ -50,9 +50,14 @@ type Config struct {
 	Upgrade bool          // Start follows [Replica.Upgraded]
 
 	// Work makes the fleet a worker, which gets no requests. It matches the lines that a replica
-	// prints while it works. Its group is the key, or with Once a job's ID.
-	Work *regexp.Regexp
-	TTL  time.Duration // of the worker's leases
+	// prints while it works. Its group is the key, or with Once or Done a job's ID.
+	Work      *regexp.Regexp
+	Done      *regexp.Regexp // matches the end of a job, whose start Work matches
+	TTL       time.Duration  // of the worker's leases
+	Available time.Duration  // within which its work must resume; zero means that the plan alone says so
+
+	// FaultCommand is the fault of [plan.Command]. It gets a likely owner, and Start limits it.
+	FaultCommand func(ctx context.Context, r Replica) error
 
 	// PowerLoss prepares for a plan with [plan.Plan.PowerLoss].
 	PowerLoss bool
@@ -76,8 +81,7 @@ type Arena struct {
 
 	stopWatchingLoad func()
 
-	power        *power // nil unless kills lose unsynced data
-	powerProblem string // why they cannot
+	power *power // nil unless kills lose unsynced data
 
 	kinds []string          // of faults that it can take
 	off   map[string]string // those that it can't, and why
@@ -137,8 +141,8 @@ func (a *Arena) open(ctx context.Context) error {
 	if _, err := a.fleet.addReplicas(a.cfg.Replicas, false); err != nil {
 		return err
 	}
-	if a.cfg.PowerLoss {
-		a.preparePower()
+	if err := a.preparePower(); err != nil {
+		return err
 	}
 	for _, r := range a.fleet.replicas {
 		if err := a.fleet.start(ctx, r); err != nil {
@@ -230,7 +234,7 @@ func (a *Arena) can(ctx context.Context, kind string) (why string, err error) {
 	switch {
 	case kind == plan.Rollout && (!terminates || a.off[plan.KillHolder] != ""):
 		return noTerminate, nil
-	case kind == plan.Rollout:
+	case kind == plan.Rollout, kind == plan.Command:
 		return "", nil
 	case kind == plan.KillHolder:
 		return a.try(ctx, kind, s.Kill, s.Start, func() error { return shows(ctx, s, last, nemesis.Gone) })
@@ -334,6 +338,8 @@ func (a *Arena) suits(p *plan.Plan) error {
 		return invalid("aimed", plan.Upgrade, "used with --upgrade or Config.Upgrade")
 	case slices.Contains(p.Aimed, plan.Scale) && a.cfg.Scale == 0:
 		return invalid("aimed", plan.Scale, "used with --scale or Config.Scale")
+	case slices.Contains(p.Aimed, plan.Command) && a.cfg.FaultCommand == nil:
+		return invalid("aimed", plan.Command, "used with --fault-command or Config.FaultCommand")
 	case p.PowerLoss != a.cfg.PowerLoss:
 		return invalid("power_loss", p.PowerLoss, "that of the fleet, %t", a.cfg.PowerLoss)
 	case !slices.Equal(p.Names, a.cfg.Keys):

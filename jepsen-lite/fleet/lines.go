@@ -8,9 +8,11 @@ import (
 	"os"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
+	"unicode/utf8"
 
 	"example.com/tenure/jepsen-lite/history"
 	"example.com/tenure/jepsen-lite/nemesis"
@@ -21,19 +23,25 @@ const (
 	soleKey    = "work"  // of a pattern without a group, and of jobs
 	maxLine    = 1 << 20 // bytes; a longer line is ignored
 	maxQuote   = 200     // bytes of a line that the history keeps
+	maxEntries = 250_000 // lines of jobs, or keys. Each takes about 2.5 kB when the run is checked.
 	bufferSize = 4096    // of C's stdio. A program that writes as much at a time may stop in mid-line.
 )
 
 // A follower reads the replicas' logs, and records the lines that show work. It is safe for concurrent use.
 type follower struct {
-	pattern *regexp.Regexp
-	once    bool // the group is a job's ID, and not a key
-	rec     *recorder
+	pattern  *regexp.Regexp
+	done     *regexp.Regexp // nil unless lines show the ends of jobs
+	ofJobs   bool           // the group is a job's ID, and not a key
+	overflow func()         // is called when the lines exceed maxEntries
+	rec      *recorder
 
-	mu    sync.Mutex
-	tails map[string]*tail // by replica
-	byKey map[string]*progress
-	gaps  []time.Duration // between a key's batches, since the last measurement began
+	mu       sync.Mutex
+	tails    map[string]*tail // by replica
+	byKey    map[string]*progress
+	jobLines int
+	begun    map[string]bool // the first jobs, by replica and ID
+	ends     int             // of these jobs
+	gaps     []time.Duration // between a key's batches, since the last measurement began
 }
 
 // A tail is the position in one log.
@@ -82,27 +90,82 @@ func (f *follower) scan(replica string, t *tail) {
 	e.T = f.rec.now()
 	recorded := make(map[string]bool)
 	for _, line := range lines {
-		match := f.pattern.FindStringSubmatch(line)
-		if match == nil {
+		if !f.parse(line, &e) || !f.ofJobs && recorded[e.Key] {
 			continue
 		}
-		e.Key = soleKey
-		if f.once {
-			e.Req = match[1]
-		} else if len(match) > 1 {
-			e.Key = cmp.Or(match[1], soleKey)
-		}
-		if f.once || !recorded[e.Key] {
-			e.Msg = strings.ToValidUTF8(line[:min(len(line), maxQuote)], "")
-			f.rec.write(e)
-			f.note(e)
+		if f.jobLines+len(f.byKey) > maxEntries {
+			f.overflow()
+			return
 		}
 		recorded[e.Key] = true
+		f.rec.write(e)
+		f.note(e)
 	}
+}
+
+// colors matches the escape sequences with which some loggers color their output, even in a file.
+var colors = regexp.MustCompile(`\x1b\[[0-9;:]*[mK]`)
+
+// parse reports whether a line shows work, and sets the event's fields that depend on the line.
+// The end of a job takes precedence, because the pattern for its start may match that line too.
+func (f *follower) parse(line string, e *history.Event) bool {
+	group, quote, found := "", "", false
+	if f.done != nil {
+		e.F = history.Done
+		group, quote, found = find(f.done, line)
+	}
+	if !found {
+		e.F = ""
+		group, quote, found = find(f.pattern, line)
+	}
+	e.Msg = quote
+	if f.ofJobs {
+		e.Key, e.Req = soleKey, group
+	} else {
+		e.Key = cmp.Or(group, soleKey)
+	}
+	return found
+}
+
+// find matches a line without its colors, or else as it is. It returns the group as valid UTF-8,
+// and the part of the line that has the match.
+func find(pattern *regexp.Regexp, colored string) (group, quote string, found bool) {
+	line := colored
+	if strings.Contains(line, "\x1b") {
+		line = colors.ReplaceAllString(line, "")
+	}
+	match := pattern.FindStringSubmatchIndex(line)
+	if match == nil && line != colored {
+		line = colored
+		match = pattern.FindStringSubmatchIndex(line)
+	}
+	if match == nil {
+		return "", "", false
+	}
+	group = string(pattern.ExpandString(nil, "$1", line, match))
+	if !utf8.ValidString(group) { // JSON would replace the bytes that tell two IDs apart
+		group = strconv.Quote(group)
+	}
+	if match[1] > maxQuote && match[0] > maxQuote/4 {
+		line = "..." + line[match[0]-maxQuote/4:]
+	}
+	return group, strings.Clone(strings.ToValidUTF8(line[:min(len(line), maxQuote)], "")), true
 }
 
 func (f *follower) note(e history.Event) {
 	const maxGaps = 100_000
+	if f.ofJobs {
+		f.jobLines++
+	}
+	if e.F == history.Done {
+		if f.begun[e.Node+" "+e.Req] {
+			f.ends++
+		}
+		return
+	}
+	if f.done != nil && f.ends < history.SteadyLines {
+		f.begun[e.Node+" "+e.Req] = true
+	}
 	p := f.byKey[e.Key]
 	if p == nil {
 		p = &progress{seen: make(map[string]time.Duration)}
@@ -150,6 +213,13 @@ func (t *tail) read() (lines []string) {
 	return lines
 }
 
+// hasFinishedJobs reports whether the first few jobs have ended.
+func (f *follower) hasFinishedJobs() bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.ends >= history.SteadyLines
+}
+
 // keysWhere returns the keys whose progress meets a condition, in order.
 func (f *follower) keysWhere(meets func(key string, p *progress) bool) (keys []string) {
 	f.mu.Lock()
@@ -163,14 +233,14 @@ func (f *follower) keysWhere(meets func(key string, p *progress) bool) (keys []s
 	return keys
 }
 
-// measure watches the lines for a while. It returns the usual time between two batches of a key, or 0
+// measure watches the lines until wait returns. It returns the usual time between two batches of a key, or 0
 // if none had two, and the usual size of a batch. The time is a median that is weighted by length,
 // so that a burst of lines does not shorten it.
-func (f *follower) measure(ctx context.Context, length time.Duration) (period time.Duration, batch int) {
+func (f *follower) measure(wait func()) (period time.Duration, batch int) {
 	f.mu.Lock()
 	f.gaps = nil
 	f.mu.Unlock()
-	nemesis.Sleep(ctx, length)
+	wait()
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	gaps := f.gaps

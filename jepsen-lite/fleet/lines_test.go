@@ -83,6 +83,7 @@ func TestLinesThatProveNothingSayWhatToChange(t *testing.T) {
 		"a buffer that is slow": {"job", false, 40 * time.Second, 800, "python3 -u"},
 		"another pattern":       {"invoice", false, 50 * time.Millisecond, 1, "compare the pattern with the logs"},
 		"IDs without --once":    {`job (\d+)`, false, 50 * time.Millisecond, 1, "pass --once"},
+		"jobs without --done":   {"job", false, time.Second, 1, "match the end with --done"},
 	} {
 		following(t, c.pattern, c.once, func(w *worker, _ Replica, print func(string)) {
 			stop := background(context.Background(), func(ctx context.Context) {
@@ -106,6 +107,69 @@ func TestLinesThatProveNothingSayWhatToChange(t *testing.T) {
 			}
 			if !strings.Contains(advice, c.want) || c.want == "" && advice != "" {
 				t.Errorf("%s: the advice is %q, want %q", name, advice, c.want)
+			}
+		})
+	}
+}
+
+func TestLinesAreMatchedAsAReaderSeesThem(t *testing.T) {
+	long := strings.Repeat("x", 5*maxQuote)
+	for name, c := range map[string]struct{ pattern, line, group, quote string }{
+		"colors":                  {`job=(\d+)`, "\x1b[3mjob\x1b[0m\x1b[2m=\x1b[0m7", "7", "job=7"},
+		"a pattern with colors":   {`job\x1b\[0m=(\d+)`, "job\x1b[0m=7", "7", "=7"},
+		"a long line":             {`job=(\d+)`, long + " job=7 " + long, "7", " job=7 "},
+		"bytes that are no UTF-8": {`job=(\S+)`, "job=a\xfe", `"a\xfe"`, "job=a"},
+	} {
+		group, quote, found := find(regexp.MustCompile(c.pattern), c.line)
+		if !found || group != c.group || !strings.Contains(quote, c.quote) || len(quote) > maxQuote {
+			t.Errorf("%s: got the group %q and the quote %q, want %q and %q", name, group, quote, c.group, c.quote)
+		}
+	}
+}
+
+func TestTooManyJobsEndTheRun(t *testing.T) {
+	following(t, `job (\d+)`, true, func(w *worker, _ Replica, print func(string)) {
+		w.mu.Lock()
+		w.jobLines = maxEntries - 1
+		w.mu.Unlock()
+		print("job 1\njob 2\njob 3\n")
+		time.Sleep(2 * pollTime)
+		w.stop()
+		if err := context.Cause(w.fleet.alive); !isConclusion(err) || !strings.Contains(err.Error(), "more than 250000 lines") || w.jobLines > maxEntries {
+			t.Errorf("after %d lines, the run ended with %v", w.jobLines, err)
+		}
+	})
+}
+
+func TestJobsThatProveNothingSayWhatToChange(t *testing.T) {
+	for name, c := range map[string]struct {
+		end    string
+		period time.Duration
+		jobs   int // at a time
+		want   string
+	}{
+		"long jobs":       {"job %d done", 3 * time.Second, 1, ""},
+		"another pattern": {"finished %d", time.Second, 1, "a line must match"},
+		"another ID":      {"job 0%d done", time.Second, 1, "with the same ID"},
+		"buffered lines":  {"job %d done", time.Second, 100, "python3 -u"},
+		"rare jobs":       {"job %d done", 15 * time.Second, 1, "raise --available to 32s"},
+	} {
+		following(t, `job (\d+)`, true, func(w *worker, _ Replica, print func(string)) {
+			w.mu.Lock()
+			w.done = regexp.MustCompile(`job (\d+) done`)
+			w.mu.Unlock()
+			w.cfg.Available = 16 * time.Second
+			defer background(context.Background(), func(ctx context.Context) {
+				for job := 0; nemesis.Sleep(ctx, c.period); {
+					for range c.jobs {
+						job++
+						print(fmt.Sprintf("job %d\n", job) + fmt.Sprintf(c.end, job) + "\n")
+					}
+				}
+			})()
+			err := w.study(context.Background())
+			if (err == nil) != (c.want == "") || !strings.Contains(fmt.Sprint(err), c.want) {
+				t.Errorf("%s: the advice is %v, want %q", name, err, c.want)
 			}
 		})
 	}

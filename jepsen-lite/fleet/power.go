@@ -29,14 +29,18 @@ type power struct {
 	appended map[string][]fs.FileInfo // by each replica at its last kill
 }
 
-// preparePower leaves a.power nil if the file system does not support it.
-func (a *Arena) preparePower() {
+// preparePower ends the run if it needs power failures, and the file system does not support them.
+func (a *Arena) preparePower() error {
+	if !a.cfg.PowerLoss {
+		return nil
+	}
 	disk, err := unsynced.Open(a.cfg.Dir)
 	if err != nil {
-		a.powerProblem = err.Error() + ". Put the run's directory on ext4 with --out or Config.Dir"
-		return
+		return a.fleet.conclude(history.Event{Kind: history.Note, F: history.Inconclusive, Msg: fmt.Sprintf(
+			"%s: %v. Put the run's directory on ext4 with --out or Config.Dir", plan.PowerLoss, err)})
 	}
 	a.power = &power{disk: disk, appended: make(map[string][]fs.FileInfo)}
+	return nil
 }
 
 // cutPower kills a replica, and removes the unsynced data in its own directory.
@@ -77,9 +81,6 @@ func (a *Arena) dropUnsynced(dir string, appended []fs.FileInfo) {
 
 // powerLoss kills all replicas under writes, so that the shared directory also loses its unsynced data.
 func (m *aimer) powerLoss(ctx context.Context) error {
-	if m.arena.power == nil {
-		return nil
-	}
 	t := m.newAttempt(plan.PowerLoss, m.someKeys())
 	defer background(ctx, func(ctx context.Context) { m.workload.readEverywhere(ctx, m, t.keys, m.fleet.replicas) })()
 	if err := m.fleet.awaitReady(ctx); err != nil {
@@ -156,13 +157,13 @@ func (p *power) markIfFlushed() bool {
 
 // notePower says why the plan's power failures prove nothing, if that is so.
 func (a *Arena) notePower(p *plan.Plan) {
-	problem := a.powerProblem
+	var problem string
 	switch {
 	case !p.PowerLoss:
 		return
 	case !slices.Contains(a.kinds, plan.KillHolder):
 		problem = "the replicas cannot be killed"
-	case a.power != nil && !a.power.tested && slices.Contains(p.Aimed, plan.PowerLoss):
+	case !a.power.tested && slices.Contains(p.Aimed, plan.PowerLoss):
 		problem = "no failure came before the file system was flushed, which hides a missing sync. Stop other programs that call sync, or give the run its own file system"
 	}
 	if problem != "" {

@@ -17,6 +17,12 @@ import (
 // bufferAdvice is for a worker whose lines arrive late or rarely.
 const bufferAdvice = "If the program buffers its output, turn that off, as with python3 -u or stdbuf -oL"
 
+// jobAdvice is for a worker whose lines may be those of jobs.
+const jobAdvice = "For jobs that print their start and their end, let the group match a job's ID, and match the end with --done"
+
+// fullBuffer is a number of lines that arrive together only if the program buffers them.
+const fullBuffer = 20
+
 // A worker is the [workload] of a program that [Config.Work] describes.
 type worker struct {
 	noTraffic
@@ -30,8 +36,22 @@ type worker struct {
 }
 
 func newWorker(fleet *supervisor) workload {
-	f := &follower{pattern: fleet.cfg.Work, once: fleet.cfg.Once, rec: fleet.rec, tails: make(map[string]*tail), byKey: make(map[string]*progress)}
-	return &worker{follower: f, cfg: fleet.cfg, fleet: fleet, stop: background(context.Background(), f.follow)}
+	c := fleet.cfg
+	f := &follower{
+		pattern: c.Work, done: c.Done, ofJobs: c.Once || c.Done != nil, rec: fleet.rec,
+		tails: make(map[string]*tail), byKey: make(map[string]*progress), begun: make(map[string]bool),
+	}
+	w := &worker{follower: f, cfg: c, fleet: fleet}
+	f.overflow = func() {
+		_ = w.giveUp("the replicas printed more than %d lines of jobs or different keys, which is the limit of one run: lower the rate of the jobs, or shorten --duration", maxEntries)
+	}
+	w.stop = background(context.Background(), f.follow)
+	return w
+}
+
+// giveUp ends the run, whose verdict cannot be valid.
+func (w *worker) giveUp(format string, args ...any) error {
+	return w.fleet.conclude(history.Event{Kind: history.Note, F: history.Inconclusive, Msg: fmt.Sprintf(format, args...)})
 }
 
 func (w *worker) started(r Replica) { w.begin(r) }
@@ -40,12 +60,20 @@ func (*worker) traits() traits      { return traits{} }
 
 func (w *worker) describe(terms *history.Terms) {
 	terms.Tells = append(terms.Tells, history.TellsWork)
-	terms.Once = w.once
+	terms.Once = w.cfg.Once
+	terms.Done = w.done != nil
 	terms.Period = w.period
-	if w.once {
-		w.rec.untested("jobs that never run, and different jobs that run at the same time: --once looks only for repeated IDs")
-	} else {
+	switch {
+	case terms.Done:
+		w.rec.untested("jobs that never run or never end, jobs shorter than %v, and rare overlaps shorter than %v", 3*pollTime, history.ShortestOverlap)
+		w.rec.untested("overlaps after a pause or a delayed grant of the lock: no lock prevents them, so the job's writes need a fencing token")
+	case terms.Once:
+		w.rec.untested("jobs that never run, and different jobs that run at the same time: --once looks only for repeated IDs, so it passes jobs without any lock. If a job prints a line at its end, match that with --done")
+	default:
 		w.rec.untested("overlaps shorter than about %v, and the worker's data: a proof needs three lines from each replica", max(3*w.period, history.ShortestOverlap+w.period).Round(10*time.Millisecond))
+	}
+	if terms.Done && !terms.Once {
+		w.rec.untested("a job that runs twice: use --once")
 	}
 }
 
@@ -95,9 +123,12 @@ func (w *worker) study(ctx context.Context) error {
 	}
 	defer w.fleet.waiting("lines that match --work", w.cfg.Start)()
 	printed := until(ctx, w.cfg.Start, func() bool { return len(withBatches(1)) > 0 })
+	if printed && w.done != nil {
+		return w.studyJobs(ctx)
+	}
 	period, batch := time.Duration(0), 0
 	for try := 0; printed && try < 4 && (period == 0 || period > w.cfg.TTL/3); try++ { // a stall or a handover can spoil one measurement
-		period, batch = w.measure(ctx, w.cfg.TTL)
+		period, batch = w.measure(func() { nemesis.Sleep(ctx, w.cfg.TTL) })
 	}
 	period = cmp.Or(period, w.cfg.TTL)
 	w.period = min(period, w.cfg.TTL) // rarer lines prove no overlap
@@ -105,17 +136,40 @@ func (w *worker) study(ctx context.Context) error {
 	if rare := len(withBatches(1)) - len(w.steady); rare > 0 {
 		w.rec.untested("%d keys with too few lines before the first fault: their work need not resume", rare)
 	}
-	const fullBuffer = 20 // lines
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case !printed:
 		return w.fleet.conclude(unknown("no replica printed a line that matches %q within %v: compare the pattern with the logs in log/", w.pattern, w.cfg.Start))
 	case len(w.steady) == 0:
-		return w.fleet.conclude(unknown("the lines of each key arrived too rarely to show an owner: print one at least every %v, and pass --once if the group is a job's ID", w.cfg.TTL/4))
-	case period > w.cfg.TTL/3 && (!w.once || batch > fullBuffer):
-		w.rec.write(unknown("lines arrive only every %v, which can hide a second worker: print one at least every %v, or raise the program's TTL and --ttl to %v",
-			period.Round(pollTime), w.cfg.TTL/4, (4 * period).Round(100*time.Millisecond)))
+		return w.fleet.conclude(unknown("the lines of each key arrived too rarely to show an owner: print one at least every %v, and pass --once if the group is a job's ID. %s", w.cfg.TTL/4, jobAdvice))
+	case period > w.cfg.TTL/3 && (!w.ofJobs || batch > fullBuffer):
+		w.rec.write(unknown("lines arrive only every %v, which can hide a second worker: print one at least every %v, or raise the program's TTL and --ttl to %v. %s",
+			period.Round(pollTime), w.cfg.TTL/4, (4 * period).Round(100*time.Millisecond), jobAdvice))
+	}
+	return nil
+}
+
+// studyJobs lets some jobs finish without a fault, which could excuse their overlap.
+func (w *worker) studyJobs(ctx context.Context) error {
+	var finished bool
+	period, batch := w.measure(func() {
+		nemesis.Sleep(ctx, 2*w.cfg.TTL)
+		finished = until(ctx, w.cfg.Start, w.hasFinishedJobs)
+	})
+	w.steady = []string{soleKey}
+	w.period = min(cmp.Or(period, w.cfg.TTL), w.cfg.TTL/4) // overlaps show without further lines, so scenarios need not wait for them
+	switch {
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case !finished:
+		return w.giveUp("fewer than %d jobs finished within %v: a line must match %q on the same replica and with the same ID as the job's start. Compare the pattern with the logs in log/, or run the jobs more often",
+			history.SteadyLines, w.cfg.Start, w.done)
+	case batch > fullBuffer && cmp.Or(period, w.cfg.TTL) > w.cfg.TTL/10:
+		return w.giveUp("the lines of %d jobs arrive together, which hides when they ran. %s", batch, bufferAdvice)
+	case w.cfg.Available > 0 && period > w.cfg.Available*2/3:
+		return w.giveUp("a job starts only every %v, so the wait for the next one looks like work that does not resume: run the jobs more often, or raise --available to %v",
+			period.Round(time.Second), (2*period + w.cfg.TTL).Round(time.Second))
 	}
 	return nil
 }
@@ -128,7 +182,7 @@ func (w *worker) ownedBy(r Replica, _ []string) []string {
 }
 
 func (w *worker) stalled(_ context.Context, t *attempt) []string {
-	if w.once { // jobs have no owner
+	if w.ofJobs { // jobs have no owner
 		return w.steady
 	}
 	return w.ownedBy(t.victim, nil)
@@ -174,7 +228,7 @@ func (w *worker) awaitResumed(ctx context.Context, limit time.Duration) error {
 	if len(silent) == 0 || ctx.Err() != nil {
 		return nil
 	}
-	return w.fleet.conclude(history.Event{Kind: history.Note, F: history.Inconclusive, Msg: fmt.Sprintf("no replica resumed %s within %v", silent[0], limit)})
+	return w.giveUp("no replica resumed %s within %v", silent[0], limit)
 }
 
 // awaitTakeover waits for a line of each key from another replica. The fault then lasts beyond the victim's

@@ -81,6 +81,7 @@ var scripts = map[string]func(*attempt, context.Context) error{
 	plan.Crash:        (*attempt).crash,
 	plan.LostResponse: (*attempt).lostResponse,
 	plan.LostSession:  (*attempt).lostSession,
+	plan.Command:      (*attempt).runCommand,
 }
 
 // noTraffic is the traffic of a workload that gets no requests. It has no keys to send them for.

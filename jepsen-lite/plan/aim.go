@@ -44,6 +44,13 @@ const (
 // data in their shared directory. It needs [Plan.PowerLoss].
 const PowerLoss = "power-loss"
 
+// Command is the scenario that runs the user's own command as a fault. It is also the kind of that
+// fault, which is never injected at a random moment.
+const Command = "command"
+
+// commandRounds is how often a plan has [Command]. Its effect depends on where it falls between two renewals.
+const commandRounds = 3
+
 // IsDeployment reports whether a scenario is one of [Rollout], [Upgrade], [Rollback] and [Scale].
 func IsDeployment(scenario string) bool {
 	return scenario == Rollout || scenario == Upgrade || scenario == Rollback || scenario == Scale
@@ -83,6 +90,7 @@ var scenarios = []scenario{
 	{name: Rollback, ttls: 2, optional: true},
 	{name: Scale, ttls: 2, optional: true},
 	{name: PowerLoss, ttls: 2, optional: true},
+	{name: Command, ttls: 1, optional: true},
 }
 
 func scenarioOf(name string) (scenario, bool) {
@@ -104,8 +112,12 @@ func (d *drawing) aim() {
 	if p.PowerLoss && slices.Contains(d.service.Can, KillHolder) {
 		power = []string{PowerLoss}
 	}
+	var commands []string
+	if d.service.Command {
+		commands = slices.Repeat([]string{Command}, commandRounds)
+	}
 	if p.Replicas < 2 {
-		p.Aimed = slices.Repeat(power, 2)
+		p.Aimed = slices.Concat(power, commands, power)
 		return
 	}
 	total := time.Duration(p.Safety)
@@ -116,7 +128,7 @@ func (d *drawing) aim() {
 		p.Aimed = append(p.Aimed, s.name)
 		used += s.takes(p.TTL)
 	}
-	p.Aimed = slices.Concat(power, p.Aimed, power)
+	p.Aimed = slices.Concat(power, p.Aimed, commands, power)
 	if d.service.Upgrade {
 		p.Aimed = upgradeAround(p.Aimed, p.Replicas)
 	} else if d.service.Rollout && slices.Contains(d.service.Can, Rollout) && !slices.Contains(p.Aimed, Rollout) {
@@ -184,13 +196,13 @@ func (p *Plan) validateAimed() error {
 		return invalid("aimed", fmt.Sprintf("with %d entries", len(p.Aimed)), "at most %d", maxAimed)
 	case slices.Contains(p.Aimed, PowerLoss) && !p.PowerLoss:
 		return invalid("power_loss", false, "true in a plan with the scenario %s", PowerLoss)
-	case p.Replicas < 2 && slices.ContainsFunc(p.Aimed, func(name string) bool { return name != PowerLoss }):
+	case p.Replicas < 2 && slices.ContainsFunc(p.Aimed, func(name string) bool { return name != PowerLoss && name != Command }):
 		return invalid("replicas", p.Replicas, "at least 2 in a plan with aimed")
 	}
 	for i, name := range p.Aimed {
 		if _, known := scenarioOf(name); !known {
-			return invalid(fmt.Sprintf("aimed[%d]", i), name, "%s, %s, %s, %s, %s, %s, %s, %s, %s, %s or %s",
-				LateWrite, Overlap, Crash, LateRenewal, LostResponse, LostSession, Rollout, Upgrade, Rollback, Scale, PowerLoss)
+			return invalid(fmt.Sprintf("aimed[%d]", i), name, "%s, %s, %s, %s, %s, %s, %s, %s, %s, %s, %s or %s",
+				LateWrite, Overlap, Crash, LateRenewal, LostResponse, LostSession, Rollout, Upgrade, Rollback, Scale, PowerLoss, Command)
 		}
 	}
 	for _, name := range p.Relays {

@@ -98,7 +98,8 @@ func TestEditedPlansGetUsefulErrors(t *testing.T) {
 		{`["store"]`, `["r2"]`, `invalid relays "r2"`},
 		{"r1>store", "r1>cache", "invalid faults[0].targets"},
 		{`"version": 2`, `"version": 1`, "invalid version 1: must be 2"},
-		{`"version": 2`, `"version": 7`, "invalid version 7: must be from 1 to 6"},
+		{`"version": 2`, `"version": 8`, "invalid version 8: must be from 1 to 7"},
+		{`["crash"]`, `["command"]`, "invalid version 2: must be 7 in a plan with command"},
 		{`["crash"]`, `["upgrade"]`, "invalid version 2: must be 5 in a plan with upgrade"},
 		{`["crash"]`, `["lost-session"]`, "invalid version 2: must be 3 in a plan with lost-session"},
 		{`"replicas": 3`, `"replicas": 1`, "must be at least 2"},
@@ -126,6 +127,19 @@ func TestPowerLossIsPartOfThePlan(t *testing.T) {
 		unset.PowerLoss = false
 		if old.Validate() == nil || unset.Validate() == nil {
 			t.Errorf("%d replicas: the scenario must need version 6 and power_loss", replicas)
+		}
+	}
+}
+
+func TestCommandIsPartOfThePlan(t *testing.T) {
+	for _, replicas := range []int{1, 3} {
+		service := &plan.Service{
+			Replicas: replicas, Keys: []string{"k"}, TTL: time.Second, Available: time.Minute, Aimed: true,
+			Can: []string{plan.KillHolder, plan.Command}, Command: true, PowerLoss: true,
+		}
+		p := plan.Draw(1, plan.Options{Service: service})
+		if err := p.Validate(); err != nil || p.Version != 7 || !slices.Contains(p.Aimed, plan.Command) || slices.Contains(p.Kinds, plan.Command) {
+			t.Errorf("%d replicas: version %d, scenarios %q, kinds %q, error %v", replicas, p.Version, p.Aimed, p.Kinds, err)
 		}
 	}
 }

@@ -36,7 +36,7 @@ type Service struct {
 	Relays         []string // see [Plan.Relays]
 
 	// These add scenarios, even if they do not fit into Options.Safety. Rollout needs [Rollout] in Can.
-	Rollout, Upgrade, Scale, PowerLoss bool
+	Rollout, Upgrade, Scale, PowerLoss, Command bool
 }
 
 // Draw makes the plan of a seed. The same seed and options give the same plan
@@ -149,7 +149,7 @@ func (d *drawing) fleet() {
 	if s.Aimed {
 		d.aim()
 	}
-	d.swarm(nil, slices.DeleteFunc(slices.Clone(s.Can), IsDeployment))
+	d.swarm(nil, slices.DeleteFunc(slices.Clone(s.Can), func(kind string) bool { return IsDeployment(kind) || kind == Command }))
 	// A schedule ends at the first fault that does not fit, so it can be empty.
 	for try := 0; try < 100 && len(p.Kinds) > 0 && len(p.Faults) == 0; try++ {
 		d.faults()

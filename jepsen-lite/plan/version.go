@@ -4,16 +4,16 @@ import "slices"
 
 // newestVersion is the newest plan format. A plan has the oldest version that fits it, so that
 // earlier releases can run it.
-const newestVersion = 6
+const newestVersion = 7
 
 // scenarioVersions has the scenarios that need a later version than aimedVersion.
-var scenarioVersions = map[string]int{LostResponse: 3, LostSession: 3, Rollout: 5, Upgrade: 5, Rollback: 5, Scale: 5}
+var scenarioVersions = map[string]int{LostResponse: 3, LostSession: 3, Rollout: 5, Upgrade: 5, Rollback: 5, Scale: 5, Command: 7}
 
 // neededVersion returns the highest version that a scenario or fault kind of the plan needs,
 // and its name.
 func (p *Plan) neededVersion() (version int, neededBy string) {
 	if p.PowerLoss {
-		return 6, "power_loss"
+		version, neededBy = 6, "power_loss"
 	}
 	for _, name := range slices.Concat(p.Aimed, p.Kinds) {
 		k, _ := kindOf(name)
