@@ -53,10 +53,21 @@ func (d *Disk) probe() error {
 		return err
 	}
 	spans, err := cachedOnly(f)
-	if err == nil && (len(spans) != 1 || spans[0].start != synced) {
-		err = errors.New("a probe's unsynced append was not recognized")
+	if err != nil {
+		return err
 	}
-	return err
+	if len(spans) != 1 || spans[0].start != synced {
+		return errors.New("a probe's unsynced append was not recognized")
+	}
+	top, err := os.Open(d.dir)
+	if err != nil {
+		return err
+	}
+	defer top.Close()
+	if !onlyBelow(top, f) { // Drop would skip every file
+		return errors.New("a probe seems to be on another mount than its directory, as on some overlays before Linux 5.8; use a volume")
+	}
+	return nil
 }
 
 // scratchFile returns a file without a name, with some unsynced bytes.

@@ -61,12 +61,21 @@ func cachedOnly(f *os.File) (spans []span, err error) {
 	}
 }
 
-// onlyBelow reports whether a file has one name, and is on the mount of dir.
+// onlyBelow reports whether a file is on the mount of dir, and has no second name.
 func onlyBelow(dir, file *os.File) bool {
 	var d, f unix.Statx_t
 	const fields = unix.STATX_NLINK | unix.STATX_MNT_ID
 	err := errors.Join(unix.Statx(int(dir.Fd()), "", unix.AT_EMPTY_PATH, fields, &d), unix.Statx(int(file.Fd()), "", unix.AT_EMPTY_PATH, fields, &f))
-	return err == nil && f.Nlink == 1 && f.Mnt_id == d.Mnt_id && f.Dev_major == d.Dev_major && f.Dev_minor == d.Dev_minor
+	return err == nil && f.Nlink <= 1 && sameMount(&d, &f)
+}
+
+// sameMount compares the devices only if the kernel reports no mount IDs, as before Linux 5.8.
+// On some overlays, a directory and its files have different devices.
+func sameMount(a, b *unix.Statx_t) bool {
+	if a.Mask&b.Mask&unix.STATX_MNT_ID != 0 {
+		return a.Mnt_id == b.Mnt_id
+	}
+	return a.Dev_major == b.Dev_major && a.Dev_minor == b.Dev_minor
 }
 
 // exitTime is how long killed processes may take to close their files.

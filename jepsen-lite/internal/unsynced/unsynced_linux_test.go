@@ -25,8 +25,13 @@ func filled(b byte, n int) []byte { return bytes.Repeat([]byte{b}, n) }
 // afterDrop lets play write to a file, and returns its content after a power failure. It repeats that
 // if another program has flushed the file system.
 func afterDrop(t *testing.T, flags int, play func(f *os.File), exit func()) []byte {
+	return afterDropIn(t, t.TempDir(), flags, play, exit)
+}
+
+func afterDropIn(t *testing.T, parent string, flags int, play func(f *os.File), exit func()) []byte {
 	for range 10 {
-		dir := t.TempDir()
+		dir, err := os.MkdirTemp(parent, "")
+		must(t, err)
 		disk, err := Open(dir)
 		if err != nil {
 			longtest.Missed(t, "%v", err)
