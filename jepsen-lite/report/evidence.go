@@ -37,6 +37,22 @@ func (r request) colour() string {
 	return requestColour
 }
 
+// longestMatch limits the letters of a key or a job's ID in a box.
+const longestMatch = 16
+
+// text returns the label of the request's box. A worker's line would not leave room for the
+// other boxes, so its box has only what the pattern's group matched. Long IDs often share their start.
+func (r request) text() string {
+	if r.Invoke.Kind != history.Work {
+		return r.label
+	}
+	match := []rune(cmp.Or(r.Invoke.Req, r.Invoke.Key))
+	if len(match) > longestMatch {
+		return "…" + string(match[len(match)-longestMatch:])
+	}
+	return string(match)
+}
+
 func (r request) String() string {
 	return fmt.Sprintf("%s, for %s through %s from %v to %v", r.label, r.Invoke.Key, r.Invoke.Node, r.Call, r.Answered())
 }
@@ -107,7 +123,7 @@ func (d *diagnosis) diagram() *diagram {
 	}
 	var boxes []box
 	for _, r := range d.requests {
-		boxes = append(boxes, box{r.Invoke.Node, r.Call, r.Answered(), bar{Colour: r.colour(), Text: r.label, Title: r.String()}})
+		boxes = append(boxes, box{r.Invoke.Node, r.Call, r.Answered(), bar{Colour: r.colour(), Text: r.text(), Title: r.String()}})
 	}
 	for _, s := range d.faults {
 		boxes = append(boxes, box{"fault", s.From, s.To, bar{Colour: faultColour, Text: s.Event.F + " " + short(s.Event.Targets), Title: describe(&s)}})

@@ -85,7 +85,7 @@ func (tl *timeline) replicaLanes(h *history.History, violations []check.Explanat
 		for _, r := range requests {
 			if r.Invoke.Node == name {
 				l.Bars = append(l.Bars, bar{
-					X: tl.x(r.Call), W: tl.w(r.Call, r.Answered()), Y: float64(l.Y + 3 + (len(keys)+1)*trackHeight), Colour: r.colour(), Full: r.label, Title: r.String(),
+					X: tl.x(r.Call), W: tl.w(r.Call, r.Answered()), Y: float64(l.Y + 3 + (len(keys)+1)*trackHeight), Colour: r.colour(), Full: r.text(), Title: r.String(),
 				})
 			}
 		}

@@ -162,7 +162,7 @@ func (r *Report) JUnit(w io.Writer) error {
 		c := junitCase{Name: f.Checker, Class: class, Time: f.Took.Seconds()}
 		switch f.Verdict {
 		case check.Violated:
-			c.Failure = &junitReason{Message: f.Violations[0].Sentence, Text: summary + "\n\n" + r.text(f.Checker)}
+			c.Failure = &junitReason{Message: r.headline(f.Checker), Text: summary + "\n\n" + r.text(f.Checker)}
 		case check.Unknown:
 			c.Error = &junitReason{Message: "unknown: " + f.Reason}
 		case check.Skipped:
@@ -203,11 +203,19 @@ func (s *junitSuite) add(c junitCase) {
 	s.Cases = append(s.Cases, c)
 }
 
-// text explains all violations of a checker.
+// headline returns the sentence for a checker's first violation, in the summary's order and words.
+func (r *Report) headline(checker string) string {
+	all := r.violations()
+	first := slices.IndexFunc(all, func(v check.Violation) bool { return v.Checker == checker })
+	return newDiagnoser(r.history).diagnose(all[first]).what
+}
+
+// text explains all violations of a checker. It leaves their history to the page.
 func (r *Report) text(checker string) string {
 	var b strings.Builder
 	for _, x := range r.Explanations {
 		if x.Checker == checker {
+			x.Around = nil
 			b.WriteString(x.String())
 			b.WriteByte('\n')
 		}

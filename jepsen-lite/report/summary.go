@@ -165,12 +165,17 @@ func lastErrors(h *history.History, key string, until time.Duration) (lines []st
 	return lines
 }
 
-// mainDiagnoses explains the earliest violation of each rule and fault.
-func (r *Report) mainDiagnoses() (main []diagnosis) {
+// violations returns all violations in the order of the summary.
+func (r *Report) violations() []check.Violation {
 	violations := r.Judgement.Violations()
 	slices.SortStableFunc(violations, func(a, b check.Violation) int {
 		return cmp.Or(cmp.Compare(a.To, b.To), cmp.Compare(rank(a.Rule == "W2"), rank(b.Rule == "W2"))) // a missing write is the clearest proof
 	})
+	return violations
+}
+
+// mainDiagnoses explains the earliest violation of each rule and fault.
+func (r *Report) mainDiagnoses() (main []diagnosis) {
 	type symptom struct {
 		rule  string
 		fault time.Duration // when the last one began
@@ -178,7 +183,7 @@ func (r *Report) mainDiagnoses() (main []diagnosis) {
 	seen := make(map[symptom]bool)
 	var keys []string
 	d := newDiagnoser(r.history)
-	for _, v := range violations {
+	for _, v := range r.violations() {
 		if slices.Contains(keys, v.Key) || len(main) == summaryItems { // probably a consequence of the key's first violation
 			continue
 		}
@@ -244,7 +249,11 @@ func listFaults(faults []history.Span) (lines []string) {
 }
 
 func describe(s *history.Span) string {
-	text := fmt.Sprintf("%s of %s from %s", s.Event.F, short(s.Event.Targets), seconds(s.From))
+	text := s.Event.F
+	if len(s.Event.Targets) > 0 {
+		text += " of " + short(s.Event.Targets)
+	}
+	text += " from " + seconds(s.From)
 	if s.To != history.Never && s.To != s.From {
 		text += " to " + seconds(s.To)
 	}

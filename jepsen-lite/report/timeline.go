@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"hash/fnv"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -134,7 +135,7 @@ func (tl *timeline) faults(h *history.History) int {
 	var rows []float64 // where each row's last fault and its text end
 	for _, s := range h.Faults {
 		text := s.Event.F + " " + short(s.Event.Targets)
-		if h.Terms.Arena == plan.Fleet && !strings.Contains(text, ">") && s.Event.F != history.Stall {
+		if h.Terms.Arena == plan.Fleet && len(s.Event.Targets) > 0 && !strings.Contains(text, ">") && s.Event.F != history.Stall {
 			text = cmp.Or(s.Event.Msg, "random") // the replica's row shows the rest
 		} else if h.Terms.Arena == plan.Fleet {
 			text = s.Event.F
@@ -152,7 +153,7 @@ func (tl *timeline) faults(h *history.History) int {
 		rows[row] = x + max(w, float64(len(text))*6.2) + 4
 		tl.Faults = append(tl.Faults, bar{
 			X: x, W: w, Y: float64(30 + row*faultHeight), Colour: "#d9822b", Text: text,
-			Title: fmt.Sprintf("%s of %v from %v to %v", s.Event.F, s.Event.Targets, s.From, min(s.To, tl.end)),
+			Title: fmt.Sprintf("%s from %v to %v", strings.Join(append([]string{s.Event.F}, s.Event.Targets...), " "), s.From, min(s.To, tl.end)),
 		})
 	}
 	if cut := len(h.Faults) - len(tl.Faults); cut > 0 {
@@ -172,7 +173,15 @@ func (tl *timeline) band(x, w float64) {
 	tl.Bands = append(tl.Bands, band{x, w})
 }
 
+// peerLink matches a link between two replicas or nodes.
+var peerLink = regexp.MustCompile(`^[rn]\d+>[rn]\d+$`)
+
+// short names two of a fault's targets. Links to servers come first, because replicas that
+// share a server may never connect to each other.
 func short(targets []string) string {
+	targets = slices.SortedStableFunc(slices.Values(targets), func(a, b string) int {
+		return cmp.Compare(rank(!peerLink.MatchString(a)), rank(!peerLink.MatchString(b)))
+	})
 	if len(targets) > 2 {
 		return fmt.Sprintf("%s, %s and %d more", targets[0], targets[1], len(targets)-2)
 	}
