@@ -7,6 +7,13 @@ inputs:
   artifact:
     description: The name of the artifact that keeps a failed run. It must be unique within the workflow.
     default: jepsen-lite-runs
+  retries:
+    description: How often to repeat the command while its verdict is unknown, from 0 to 9. A violation is never repeated.
+    default: "0"
+outputs:
+  verdict:
+    description: The last attempt's verdict, which is valid, violation or unknown, or error if it had none. The step fails unless it is valid.
+    value: ${{ steps.run.outputs.verdict }}
 runs:
   using: composite
   steps:
@@ -14,6 +21,7 @@ runs:
       shell: bash
       env:
         JEPSENLITE_ARGS: ${{ inputs.args }}
+        JEPSENLITE_RETRIES: ${{ inputs.retries }}
       run: '"$GITHUB_ACTION_PATH/run.sh"'
     - if: failure() && steps.run.outputs.dir != ''
       uses: actions/upload-artifact@v6

@@ -1,7 +1,15 @@
 #!/usr/bin/env bash
 # Builds jepsen-lite from this checkout, runs it with the arguments in JEPSENLITE_ARGS, and
-# writes the step summary. It needs Go 1.21 or later, which downloads the right toolchain.
+# writes the step summary and the verdict. It repeats an unknown run up to JEPSENLITE_RETRIES times.
+# It needs Go 1.21 or later, which downloads the right toolchain.
 set -euo pipefail
+verdict=error
+trap 'echo "verdict=$verdict" >>"${GITHUB_OUTPUT:-/dev/null}"' EXIT
+retries=${JEPSENLITE_RETRIES:-0}
+if [[ $retries != [0-9] ]]; then
+	printf 'jepsen-lite: the input retries is %q, but must be a whole number from 0 to 9\n' "${retries:0:40}" >&2
+	exit 254
+fi
 work=$(mktemp -d "${RUNNER_TEMP:-/tmp}/jepsen-lite.XXXXXX")
 GOTOOLCHAIN=auto go build -C "$(dirname "$0")/../.." -buildvcs=false -o "$work/jepsen-lite" ./cmd/jepsen-lite
 
@@ -49,14 +57,27 @@ if [[ " ${args[*]} " != *" -- "* || " ${args[*]%=*} " =~ \ --out\ .*--\  ]]; the
 fi
 
 echo "dir=$work/runs" >>"${GITHUB_OUTPUT:-/dev/null}"
-code=0
-"$work/jepsen-lite" run --out "$work/runs" --keep "${args[@]}" 2>&1 | tee "$work/log" || code=$?
-{
-	shopt -s nullglob
-	for summary in "$work"/runs/summary.m[d] "$work"/runs/seed-*/summary.md; do cat "$summary"; done
-	if [ "$code" -gt 2 ]; then
-		printf '### jepsen-lite: the run failed with exit code %d\n\n' "$code"
-		tail -n 25 "$work/log" | sed 's/^/    /'
-	fi
-} >>"${GITHUB_STEP_SUMMARY:-/dev/null}"
-exit "$code"
+shopt -s nullglob
+out=$work/runs
+for ((attempt = 0; ; attempt++)); do
+	code=0
+	"$work/jepsen-lite" run --out "$out" --keep "${args[@]}" 2>&1 | tee "$work/log" || code=$?
+	summaries=("$out"/summary.m[d] "$out"/seed-*/summary.md)
+	case $code in
+	0) verdict=valid ;;
+	1) verdict=violation ;;
+	2) verdict=unknown ;;
+	*) verdict=error ;;
+	esac
+	[ ${#summaries[@]} -gt 0 ] || verdict=error # a Go program also exits with 2 if it crashes
+	{
+		for summary in "${summaries[@]}"; do cat "$summary"; done
+		if [ $verdict = error ]; then
+			printf '### jepsen-lite: the run failed with exit code %d\n\n' "$code"
+			tail -n 25 "$work/log" | sed 's/^/    /'
+		fi
+	} >>"${GITHUB_STEP_SUMMARY:-/dev/null}"
+	[[ $verdict == unknown && $attempt -lt $retries ]] || exit "$code"
+	printf 'The verdict was unknown. Retry %d of %d:\n\n' $((attempt + 1)) "$retries" | tee -a "${GITHUB_STEP_SUMMARY:-/dev/null}"
+	out=$work/runs/retry-$((attempt + 1))
+done
