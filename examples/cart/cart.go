@@ -30,7 +30,7 @@ type cart struct {
 // open loads a cart. The store locks out former owners before it reads the items.
 func (s *shop) open(ctx context.Context, name string, lease *holder.Lease) (c *cart, err error) {
 	c = &cart{epoch: lease.Epoch()}
-	key, err := s.logKey(ctx, name, lease, c)
+	key, err := s.logKey(ctx, name, lease, c) // a copy of this program uses name as the key
 	if err != nil {
 		return nil, err
 	}

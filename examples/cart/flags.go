@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"flag"
 	"path/filepath"
-	"regexp"
 	"time"
 
 	"example.com/tenure/node"
@@ -24,15 +23,11 @@ var (
 	staleReads    = flag.Bool("stale-reads", false, "the bug: reads do not check the lease")
 )
 
-// onLoopback matches a list of loopback addresses. Such replicas may serve clients on any address.
-var onLoopback = regexp.MustCompile(`^([\s,]|(127\.[\d.]+|localhost|\[::1\]):\d+)*$`)
-
 // options returns what the flags ask for. A program without its own flags calls service.Parse.
 func options() *service.Options {
 	o := &service.Options{
-		HTTP: *httpAddr, Advertise: *httpAdvertise, NodeListen: *listen, Data: *data, Store: *store, TTL: 2 * time.Second,
-		Insecure:      *insecure || onLoopback.MatchString(*seeds+","+*listen+","+*advertise),
-		ConfigureNode: func(c *node.Config) { c.Dir = *data }, // instead of a subdirectory
+		HTTP: *httpAddr, Advertise: *httpAdvertise, NodeListen: *listen, Data: *data, Store: *store,
+		TTL: 2 * time.Second, Insecure: *insecure,
 	}
 	if *seeds == "" {
 		o.Peers = []node.Peer{{ID: "r1", Addr: cmp.Or(*advertise, *listen, "127.0.0.1:7400")}}
@@ -46,5 +41,6 @@ func options() *service.Options {
 		o.TLSKey = filepath.Join(*tlsDir, "node.key")
 		o.TLSCA = filepath.Join(*tlsDir, "ca.crt")
 	}
+	keepOldSettings(o) // a copy of this program omits this line
 	return o
 }

@@ -8,8 +8,6 @@
 // Without flags it runs alone. With -seeds, run "tenure init" once. Across hosts, it also needs
 // -tls or -insecure. With -stale-reads it has a bug, which the first run in
 // docs/guides/fault-testing.md finds.
-//
-// To upgrade from the cart of 0.7.0, first stop all its replicas. The same flags then continue with its data.
 package main
 
 import (

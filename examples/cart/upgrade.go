@@ -2,10 +2,26 @@ package main
 
 import (
 	"context"
+	"regexp"
 
 	"example.com/tenure/durable"
 	"example.com/tenure/holder"
+	"example.com/tenure/node"
+	"example.com/tenure/service"
 )
+
+// This file lets the cart continue with the flags and the data of its earlier releases. A copy of
+// the program does not need it. To upgrade from the cart of 0.7.0, first stop all its replicas.
+
+// onLoopback matches a list of loopback addresses.
+var onLoopback = regexp.MustCompile(`^([\s,]|(127\.[\d.]+|localhost|\[::1\]):\d+)*$`)
+
+// keepOldSettings keeps the node's files in -data instead of a subdirectory, and lets replicas
+// whose nodes are on loopback serve clients on any address.
+func keepOldSettings(o *service.Options) {
+	o.ConfigureNode = func(c *node.Config) { c.Dir = *data }
+	o.Insecure = o.Insecure || onLoopback.MatchString(*seeds+","+*listen+","+*advertise)
+}
 
 // logKey returns the key of a cart's log, which is normally the cart's name.
 //
