@@ -69,7 +69,9 @@ func (a *attempt) relay(response *http.Response, got receipt) (link.Outcome, err
 		if !slices.Contains(declared, name) {
 			name = http.TrailerPrefix + name
 		}
-		a.w.Header()[name] = values
+		if len(values) > 0 { // an HTTP/2 response whose trailers are all unset would never end
+			a.w.Header()[name] = values
+		}
 	}
 	return link.Done, nil
 }
