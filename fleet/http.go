@@ -44,6 +44,21 @@ func PathValue(name string) func(*http.Request) string {
 // stays writable for 10% of Patience. A response that is hijacked, or flushed without a
 // Content-Length, is a stream: see [BeforeSend].
 //
+// serve need not know about moves. If the fleet has cancelled a request and serve
+// returns nil, the result depends on what serve has done:
+//   - A GET or HEAD without a body that has sent nothing runs again on the next owner, up to
+//     10 times. It also does so after an error. serve must therefore not modify the request.
+//   - Another request gets the status and body that serve has written, or 503 if there are none.
+//   - A response that has been sent in part is aborted, unless it has its whole Content-Length or
+//     is an event stream. A gRPC status is sent, unless it is an OK that followed the cancellation.
+//
+// A request lasts until its hijacked connection is closed, even if serve returns earlier. That
+// connection is closed 10% of Patience after a cancellation, and at a write without the lease.
+// It has the optional methods of the server's connection, but is no [*net.TCPConn].
+//
+// serve must respond through its own ResponseWriter. Put a router inside Handle, and not
+// Handle into the middleware of a router that keeps the writer in a context, as gin does.
+//
 // An error from serve is logged and becomes status 500. It becomes 503 if it matches
 // [tenure.ErrFenced], [tenure.ErrUnavailable] or [ErrBroken], or if a move cancelled
 // the request. For any other status, serve writes the response and returns nil.
@@ -51,7 +66,18 @@ func PathValue(name string) func(*http.Request) string {
 // that of the error.
 func (f *Fleet[T]) Handle(tenant func(*http.Request) string, serve func(w http.ResponseWriter, r *http.Request, t T) error) http.Handler {
 	return f.handler(tenant, func(r *http.Request, x *httpproxy.Exchange) (Outcome, error) {
-		return f.Route(r.Context(), Call[T]{Tenant: x.Tenant, Method: r.Pattern, exchange: x, handler: serve})
+		call := Call[T]{Tenant: x.Tenant, Method: r.Pattern, exchange: x, handler: serve}
+		outcome, err := f.Route(r.Context(), call)
+		for errors.Is(err, httpproxy.ErrRepeat) {
+			x.Repeat()
+			outcome, err = f.Route(local.WithRepeated(r.Context()), call)
+		}
+		if err == nil && x.Bypassed() {
+			f.peers.proxy.BypassWarning.Do(func() {
+				f.cfg.Logger.Warn("a handler has responded past Handle, so its lease was not checked again; put the whole router inside Handle", "tenant", x.Tenant)
+			})
+		}
+		return outcome, err
 	})
 }
 
@@ -101,7 +127,9 @@ func (f *Fleet[T]) handler(tenant func(*http.Request) string, run func(*http.Req
 		declined := x.Forwarded && outcome == NotExecuted && (status == http.StatusMisdirectedRequest || status == http.StatusNotFound || errors.Is(err, ErrClosed))
 		// The sender's view of the tenant may be newer or older than this replica's.
 		if declined {
-			httpproxy.Decline(w)
+			x.Decline()
+		} else if x.Repeated() && status == http.StatusServiceUnavailable {
+			outcome = Unknown // an earlier run has started
 		}
 		if status == http.StatusServiceUnavailable {
 			w.Header().Set("Retry-After", "1")

@@ -71,6 +71,18 @@ func (c *Call[T]) serve(ctx context.Context, t T, request *local.Request[T]) err
 	})
 }
 
+// repeats reports whether a failed HTTP request runs again, because its tenant has left this
+// replica. The error alone does not prove that: it may be that of a call to another tenant.
+func (c *Call[T]) repeats(request *local.Request[T], err error) bool {
+	left := interrupted(err) && (request.Cancellation() != nil || request.CheckLease() != nil)
+	return left && c.exchange != nil && c.exchange.Repeatable()
+}
+
+// isAbandoned reports whether the client of a repeated request has gone.
+func (c *Call[T]) isAbandoned(ctx context.Context) bool {
+	return c.exchange != nil && c.exchange.Repeated() && errors.Is(ctx.Err(), context.Canceled)
+}
+
 func (c *Call[T]) forwards() bool {
 	return c.Forward != nil || c.exchange != nil && !c.exchange.Forwarded
 }
@@ -105,7 +117,7 @@ func (f *Fleet[T]) Route(ctx context.Context, c Call[T]) (outcome Outcome, err e
 		q.Entry = f.cfg.Replica
 	}
 	defer func() {
-		if outcome == NotExecuted {
+		if outcome == NotExecuted && !c.isAbandoned(ctx) {
 			f.monitor.refused(c.Tenant, began, err)
 		}
 	}()
@@ -175,6 +187,9 @@ func (f *Fleet[T]) runHere(ctx context.Context, q *local.Query, c Call[T]) (Outc
 		return NotExecuted, err
 	}
 	err = request.Run(func(ctx context.Context, t T) error { return c.serve(ctx, t, request) })
+	if err != nil && c.repeats(request, err) {
+		return Unknown, httpproxy.ErrRepeat // the client sees no failure, so none is counted
+	}
 	f.monitor.served(ctx, q, began, request.IsStream(), c.failure(err))
 	return outcomeOf(err), err
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"example.com/tenure"
+	"example.com/tenure/internal/fleet/httpproxy"
 	"example.com/tenure/internal/fleet/keys"
 )
 
@@ -25,6 +26,9 @@ const (
 	closeShare = 6
 	// quietPeriod is how long no replica must have drained before a voter's node stops.
 	quietPeriod = time.Second
+	// redirectTime is the end of the wait for running requests, in which forwarded long polls
+	// are redirected.
+	redirectTime = 2 * time.Second
 )
 
 // Serve serves handler until ctx is cancelled or the replica fails. It then becomes
@@ -44,6 +48,8 @@ func (r *Replica) Serve(ctx context.Context, handler http.Handler) error {
 	if r.options.ConfigureServer != nil {
 		r.options.ConfigureServer(server)
 	}
+	lastCall := announceLastCall(server)
+	defer lastCall()
 	r.idle.track(server, r.fleet.FromReplica) // closing a replica's connection could fail a forwarded request
 	listener, err := r.clientListener(server)
 	if err != nil {
@@ -73,6 +79,7 @@ func (r *Replica) Serve(ctx context.Context, handler http.Handler) error {
 		r.log.Info("shutting down")
 	}
 
+	defer time.AfterFunc(r.options.drainTimeout()-redirectTime, lastCall).Stop()
 	done := make(chan error, 1)
 	go func() { done <- r.shutDown(server, cause) }()
 	select {
@@ -102,6 +109,19 @@ func (r *Replica) closeWhenUnready(next http.Handler) http.Handler {
 		}
 		next.ServeHTTP(w, req)
 	})
+}
+
+// announceLastCall returns a function that makes the server redirect the reads that it still forwards.
+func announceLastCall(server *http.Server) context.CancelFunc {
+	lastCall, announce := context.WithCancel(context.Background())
+	own := server.BaseContext
+	server.BaseContext = func(l net.Listener) context.Context {
+		if own == nil {
+			return httpproxy.WithLastCall(context.Background(), lastCall)
+		}
+		return httpproxy.WithLastCall(own(l), lastCall)
+	}
+	return announce
 }
 
 // closeUnusedAtShutdown saves the 5 s for which Shutdown waits on a connection that has

@@ -99,9 +99,15 @@ func (h *host) serve(w http.ResponseWriter, r *http.Request, t *tenant) error {
 	ctx := r.Context()
 	x := ctx.Value(exchangeKey{}).(*exchange)
 	// The application works on after a disconnect, so the tenant must not close before it responds.
-	if !x.detach() {
+	x.detach()
+	if x.client.Err() != nil {
 		return errNoResponse
 	}
+	defer func() {
+		if ctx.Err() != nil { // the fleet may repeat the request, but not for a client that has gone
+			x.detach = context.AfterFunc(x.client, x.cancel)
+		}
+	}()
 	t.running.Add(1)
 	defer t.running.Add(-1)
 	response, err := h.app.send(ctx, h.app.requests, h.app.localRequest(r, t))
@@ -126,6 +132,7 @@ func (h *host) serve(w http.ResponseWriter, r *http.Request, t *tenant) error {
 	}
 	switch {
 	case o.erase:
+		x.body.Reset() // of an earlier run
 		if _, err := io.CopyN(&x.body, response.Body, pieceBytes+1); err != io.EOF {
 			return fmt.Errorf("a response with Tenure-Then: erase must be complete and have at most %d bytes", pieceBytes)
 		}

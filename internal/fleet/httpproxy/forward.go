@@ -67,6 +67,9 @@ func (x *Exchange) Forward(gone context.Context, to Target) (link.Outcome, error
 	defer a.cancel()
 	defer context.AfterFunc(gone, a.cancel)() // a frozen owner accepts the request and never responds
 	outcome, err := a.run()
+	if outcome == link.Unknown && gone.Err() != nil && x.Repeatable() {
+		return outcome, fmt.Errorf("%w: %w", ErrRepeat, err)
+	}
 	if x.Relayed = err == nil; x.Relayed || x.body.stream == nil {
 		return outcome, err
 	}
@@ -96,7 +99,9 @@ func (a *attempt) run() (link.Outcome, error) {
 	a.mu.Lock()
 	a.returned = true
 	a.mu.Unlock()
-	if err != nil && a.cutOff {
+	if err != nil && a.cutOff && a.isRead() {
+		return a.redirect()
+	} else if err != nil && a.cutOff {
 		return link.Unknown, ErrDrained
 	} else if err != nil {
 		return a.failed(err)
@@ -123,6 +128,8 @@ func (a *attempt) run() (link.Outcome, error) {
 	case !undone:
 		a.noteAdmission(response, got)
 		return a.relay(response, got)
+	case first(response.Header, headerUndone) == undoneRepeat && a.Repeatable():
+		return link.Done, ErrRepeat
 	case response.StatusCode == http.StatusForbidden:
 		err = fmt.Errorf("%w: it requires mutual TLS", link.ErrUnreachable)
 	case response.StatusCode == http.StatusNotFound:
@@ -153,6 +160,7 @@ func (a *attempt) limitAfterDrain() (release func()) {
 			select {
 			case <-responded:
 				return
+			case <-a.lastCall():
 			case <-time.After(drainedPatiences * a.proxy.Patience):
 			}
 		}

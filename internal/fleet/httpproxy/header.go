@@ -48,4 +48,4 @@ func (a *Response) rewindHeader() (trailers http.Header) {
 	return trailers
 }
 
-func (a *Response) setTrailers(trailers http.Header) { maps.Copy(a.Header(), trailers) }
+func (a *Response) setTrailers(trailers http.Header) { maps.Copy(a.inner.Header(), trailers) }

@@ -61,6 +61,8 @@ type Proxy struct {
 	Drained   context.Context                    // streams that pass through end when it is cancelled
 	Inject    func(context.Context, http.Header) // if not nil, adds headers to each forwarded request
 
+	BypassWarning sync.Once // see Exchange.Bypassed
+
 	stallTimers sync.Pool // of *stallTimer
 
 	mu    sync.Mutex

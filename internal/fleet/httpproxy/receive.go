@@ -35,7 +35,9 @@ type Exchange struct {
 	recorder   recorder
 	body       *outBody   // nil until the first attempt to forward
 	deadlines  *deadlines // likewise
-	response   Response
+	response   *Response  // of the current run
+	firstRun   Response   // saves an allocation
+	repeats    int
 }
 
 // origin holds the fields of an envelope that are not part of the request.
@@ -54,6 +56,7 @@ func (p *Proxy) Receive(w http.ResponseWriter, r *http.Request, tenant func(*htt
 		return nil
 	}
 	x := &Exchange{proxy: p, w: w, arrived: r, r: r, tenantFunc: tenant, Forwarded: first(r.Header, headerPassedBy) != ""}
+	x.response = &x.firstRun
 	if !x.Forwarded && r.Header[link.HintHeader] == nil {
 		x.Entry = p.Replica
 	}
@@ -121,6 +124,15 @@ func (p *Proxy) intercept(w http.ResponseWriter, r *http.Request) bool {
 // Decline marks a response as one to a request that did not run, so that the
 // sender routes the request again.
 func Decline(w http.ResponseWriter) { w.Header().Set(headerUndone, "1") }
+
+// Decline is like the function, and also reports a run that was cancelled. The sender then
+// waits for the next owner as long as for the first.
+func (x *Exchange) Decline() {
+	Decline(x.w)
+	if x.Repeated() {
+		x.w.Header().Set(headerUndone, undoneRepeat)
+	}
+}
 
 func (p *Proxy) receipt() receipt {
 	return receipt{proof: p.Local.Identity.Proof, replica: url.QueryEscape(p.Replica)}

@@ -16,11 +16,23 @@ import (
 	"example.com/tenure"
 )
 
-// A Gate reports whether a lease is still held.
-type Gate interface{ AssertHeld() error }
+// A Gate connects a response to the request that has entered a tenant.
+type Gate interface {
+	// AssertHeld syncs the tenant and then checks its lease. It precedes each piece.
+	AssertHeld() error
+	// CheckLease only checks the lease.
+	CheckLease() error
+	// MarkStream declares that the response has no known end.
+	MarkStream()
+	// Cancellation returns why the fleet has cancelled the request, or nil.
+	Cancellation() error
+	// Detach returns a context that only the fleet and the caller cancel.
+	Detach() (context.Context, context.CancelCauseFunc)
+}
 
 // Serve calls a handler with a request that is bound to ctx, and a response that
-// reaches the client only while the lease is held. Commit or Discard must follow.
+// reaches the client only while the lease is held. Commit or Discard must follow. It
+// fails if a cancellation may have left the response incomplete.
 func (x *Exchange) Serve(ctx context.Context, lease Gate, serve func(http.ResponseWriter, *http.Request) error) (err error) {
 	r := x.r
 	if x.body != nil {
@@ -28,7 +40,7 @@ func (x *Exchange) Serve(ctx context.Context, lease Gate, serve func(http.Respon
 			return err
 		}
 	}
-	a := &x.response
+	a := x.response
 	a.exchange, a.inner, a.lease, a.ctx = x, x.w, lease, ctx
 	a.lastWords, a.closes = x.proxy.Patience/10, x.arrived.ProtoMajor == 1
 	if h := x.w.Header(); len(h) > 0 {
@@ -36,6 +48,11 @@ func (x *Exchange) Serve(ctx context.Context, lease Gate, serve func(http.Respon
 		a.before = h.Clone()
 	}
 	defer a.leaveConn()
+	returned := func() {}
+	if r.Header["Upgrade"] != nil { // the request may outlast the handler, but its context must not
+		ctx, returned = context.WithCancel(ctx)
+		defer returned()
+	}
 	served := r.WithContext(ctx)
 	if a.reads = hasBody(r); a.reads {
 		a.body = boundBody{ReadCloser: r.Body, answer: a}
@@ -46,6 +63,13 @@ func (x *Exchange) Serve(ctx context.Context, lease Gate, serve func(http.Respon
 	if err := serve(a, served); err != nil {
 		return err
 	}
+	returned()
+	if a.socket != nil {
+		a.socket.awaitClose(x.proxy.Patience)
+	}
+	if cause := lease.Cancellation(); cause != nil && !a.isComplete() {
+		return cause
+	}
 	return a.dropped
 }
 
@@ -55,7 +79,7 @@ func (x *Exchange) Status() int { return x.response.status }
 // Commit sends what Serve buffered, if it ran. The caller must have checked the
 // lease after Serve.
 func (x *Exchange) Commit() {
-	if a := &x.response; a.inner != nil {
+	if a := x.response; a.inner != nil {
 		defer a.setTrailers(a.rewindHeader())
 		a.closeIfSpoiled()
 		x.closeIfUnread()
@@ -67,9 +91,9 @@ func (x *Exchange) Commit() {
 // Discard drops what the handler wrote, so that the caller can send an error. If a
 // part has been sent already, it aborts the response by panicking.
 func (x *Exchange) Discard() {
-	a := &x.response
+	a := x.response
 	switch {
-	case a.hijacked:
+	case a.socket != nil:
 		panic(http.ErrAbortHandler)
 	case a.streams:
 		abort(x.w)
@@ -120,9 +144,9 @@ func (a *Response) closeIfSpoiled() {
 type Response struct {
 	exchange  *Exchange
 	body      boundBody
-	dropped   error // why a Write lost data; the response must not end as a complete one
-	switched  bool  // the handler has sent status 101
-	hijacked  bool
+	dropped   error   // why a Write lost data; the response must not end as a complete one
+	switched  bool    // the handler has sent status 101
+	socket    *socket // nil unless the handler has hijacked the connection
 	discarded bool
 	inner     http.ResponseWriter
 	before    http.Header // as middleware had set it
@@ -138,9 +162,13 @@ type Response struct {
 	closes    bool            // the connection is this request's, and can end with it
 	reads     bool            // the request came with a body
 
+	written    int64 // bytes of the body that Write has accepted
+	lateStatus bool  // the stream had no gRPC status when it was cancelled
+
 	mu      sync.Mutex
-	spoiled bool // isSpoiled, as the handler returned
-	left    bool // the handler has returned: the connection is the server's again, or the next request's
+	notify  chan bool // see CloseNotify
+	spoiled bool      // isSpoiled, as the handler returned
+	left    bool      // the handler has returned: the connection is the server's again, or the next request's
 }
 
 // endInTime has a wait for the client end soon after the request's context, by a deadline of the connection
@@ -161,6 +189,9 @@ func (a *Response) endInTime(expire func()) (done func() bool) {
 func (a *Response) isSpoiled() bool { return a.closes && a.reads && a.ctx.Err() != nil }
 
 func (a *Response) leaveConn() {
+	if a.socket != nil {
+		_ = a.socket.Close() // the handler may have closed it
+	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.left = true
@@ -169,7 +200,13 @@ func (a *Response) leaveConn() {
 }
 
 // Header returns the response's header.
-func (a *Response) Header() http.Header { return a.inner.Header() }
+func (a *Response) Header() http.Header {
+	h := a.inner.Header()
+	if a.streams && grpcStatus(h) == "" && a.lease.Cancellation() != nil {
+		a.lateStatus = true
+	}
+	return h
+}
 
 // Status returns the status that the handler has set, or 0.
 func (a *Response) Status() int { return a.status }
@@ -201,12 +238,14 @@ func (a *Response) Write(data []byte) (n int, err error) {
 	}
 	a.freezeHeader()
 	if !a.streams && a.kept.Len()+len(data) <= mostKept {
+		a.written += int64(len(data))
 		return a.kept.Write(data)
 	}
 	err = a.send(func() (err error) {
 		n, err = a.inner.Write(data)
 		return err
 	})
+	a.written += int64(n)
 	if errors.Is(err, tenure.ErrFenced) { // the lease may resume, but the data is lost
 		a.dropped = err
 	}
@@ -215,6 +254,9 @@ func (a *Response) Write(data []byte) (n int, err error) {
 
 // send lets what was kept go, and then what comes next, if the lease is held.
 func (a *Response) send(next func() error) error {
+	if a.exchange.Repeatable() { // a stream that starts after its cancellation could only be aborted
+		a.dropped = cmp.Or(a.dropped, a.lease.Cancellation())
+	}
 	if err := cmp.Or(a.dropped, a.lease.AssertHeld()); err != nil {
 		return err
 	}
@@ -247,23 +289,27 @@ func (a *Response) release() {
 func (a *Response) FlushError() error {
 	err := a.send(http.NewResponseController(a.inner).Flush)
 	if err == nil && a.Header()["Content-Length"] == nil {
-		a.markStream()
+		a.lease.MarkStream()
 	}
 	return err
-}
-
-// markStream reports to the gate that the response has no known end.
-func (a *Response) markStream() {
-	if gate, ok := a.lease.(interface{ MarkStream() }); ok {
-		gate.MarkStream()
-	}
 }
 
 // Flush is FlushError for who doesn't look at errors.
 func (a *Response) Flush() { _ = a.FlushError() }
 
-// Hijack hands the connection over: from then on the request's context alone
-// says that the lease has ended.
+// CloseNotify returns a channel that is closed when the request's context is cancelled. The
+// streams of gin need this method.
+func (a *Response) CloseNotify() <-chan bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.notify == nil {
+		a.notify = make(chan bool)
+		context.AfterFunc(a.ctx, func() { close(a.notify) })
+	}
+	return a.notify
+}
+
+// Hijack hands the connection over as a [socket].
 func (a *Response) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	if err := cmp.Or(a.dropped, a.lease.AssertHeld()); err != nil {
 		return nil, nil, err
@@ -272,13 +318,15 @@ func (a *Response) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	if err != nil {
 		return nil, nil, err
 	}
+	signed := conn
 	if x := a.exchange; x.origin.present && !a.streams && !a.switched {
-		conn = &receiptConn{Conn: conn, pending: headerReceipt + ": " + x.proxy.receipt().String() + "\r\n"}
-		data.Writer.Reset(conn)
+		signed = &receiptConn{Conn: conn, pending: headerReceipt + ": " + x.proxy.receipt().String() + "\r\n"}
 	}
-	a.markStream()
-	a.streams, a.hijacked = true, true
-	return conn, data, nil
+	a.socket = newSocket(signed, data.Reader, a.lease, a.lastWords)
+	a.streams = true
+	a.lease.MarkStream()
+	data.Writer.Reset(a.socket)
+	return a.socket.withMethodsOf(conn), bufio.NewReadWriter(bufio.NewReader(serverReader{a.socket}), data.Writer), nil
 }
 
 // SetReadDeadline is that of http.ResponseController.

@@ -22,9 +22,14 @@ import (
 	"example.com/tenure/internal/fleet/httpproxy"
 )
 
-type gate struct{ err error }
+type gate struct {
+	httpproxy.Gate
+	err error
+}
 
 func (g *gate) AssertHeld() error { return g.err }
+func (*gate) Cancellation() error { return nil }
+func (*gate) MarkStream()         {}
 
 // A lease that lapses and resumes must not leave a complete-looking response with a hole.
 func TestStreamWithAHole(t *testing.T) {

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"example.com/tenure"
 	"example.com/tenure/holder"
 )
 
@@ -24,6 +25,17 @@ func WithBackground(ctx context.Context) context.Context {
 
 // IsBackground reports whether ctx has the mark of WithBackground.
 func IsBackground(ctx context.Context) bool { return ctx.Value(backgroundKey{}) != nil }
+
+type repeatedKey struct{}
+
+// WithRepeated marks a request that a close has cancelled, and that runs again. A closing
+// tenant does not admit it, because the close would cancel it again.
+func WithRepeated(ctx context.Context) context.Context {
+	return context.WithValue(ctx, repeatedKey{}, true)
+}
+
+// isRepeated is false for the calls that such a request makes.
+func isRepeated(ctx context.Context) bool { return ctx.Value(repeatedKey{}) != nil && !Nested(ctx) }
 
 // Nested reports whether ctx belongs to a running request of any tenant.
 func Nested(ctx context.Context) bool { return ctx.Value(inside{}) != nil }
@@ -55,7 +67,8 @@ type requestContext struct {
 	mu          sync.Mutex // guards changed, and serializes bind, followTenancy and end
 	ended       atomic.Bool
 	interrupted atomic.Bool
-	isBound     atomic.Bool // bound and cancel are set
+	isBound     atomic.Bool                             // bound and cancel are set
+	detached    atomic.Pointer[context.CancelCauseFunc] // see Request.Detach
 	bound       context.Context
 	cancel      context.CancelCauseFunc
 	changed     chan struct{} // unless nil, closed at bind and at the end
@@ -148,6 +161,9 @@ func (c *requestContext) interrupt() {
 	c.interrupted.Store(true)
 	c.bind()
 	c.cancel(ErrMoved)
+	if cancel := c.detached.Load(); cancel != nil {
+		(*cancel)(ErrMoved)
+	}
 }
 
 // closeCause returns why a close has cancelled the request, or nil.
@@ -156,6 +172,18 @@ func (c *requestContext) closeCause() error {
 		return ErrMoved
 	}
 	return context.Cause(c.tenancy)
+}
+
+// leaseCause returns why the lease has cancelled the request, or nil. The lease may have
+// resumed since. A request that is not bound cannot have seen that cancellation.
+func (c *requestContext) leaseCause() error {
+	if !c.isBound.Load() {
+		return nil
+	}
+	if cause, ok := context.Cause(c.bound).(*tenure.FencedError); ok {
+		return cause
+	}
+	return nil
 }
 
 func (c *requestContext) end() {

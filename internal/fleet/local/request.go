@@ -34,7 +34,7 @@ func (s *Tenants[T]) admit(ctx context.Context, q *Query, r *record[T]) *Request
 	if p.lease.AssertHeld() != nil || p.opened.Err() != nil {
 		return nil // another replica may have the tenant, or what Open started has stopped
 	}
-	if s.awaitsClockMove(ctx, q) {
+	if s.awaitsClockMove(ctx, q) || r.Phase != lifecycle.Serving && isRepeated(ctx) {
 		return nil
 	}
 	c := &Request[T]{tenants: s, tenancy: p}
@@ -100,6 +100,8 @@ func (c *Request[T]) Run(work func(ctx context.Context, t T) error) error {
 	cause := c.ctx.closeCause()
 	if cause != nil {
 		c.logCut(cause)
+	} else if err != nil && !errors.Is(err, tenure.ErrFenced) {
+		cause = c.ctx.leaseCause()
 	}
 	if err != nil && cause != nil && !errors.Is(err, cause) { // a database says only that it was cancelled
 		err = fmt.Errorf("%w: %w", cause, err)
@@ -122,6 +124,26 @@ func (c *Request[T]) logCut(cause error) {
 	}
 	cause = fmt.Errorf("route %q had run for %v: %w", c.route, time.Since(c.began).Round(time.Millisecond), cause)
 	c.tenants.log.Log(hclog.Warn, "cancelled running work to close its tenant", c.ctx.tenant, cause)
+}
+
+// Cancellation returns why the fleet has cancelled the request, or nil. A cancellation by
+// the caller does not count.
+func (c *Request[T]) Cancellation() error {
+	if cause := c.ctx.closeCause(); cause != nil {
+		return cause
+	}
+	return c.ctx.leaseCause()
+}
+
+// CheckLease checks the lease without calling Sync.
+func (c *Request[T]) CheckLease() error { return c.tenancy.lease.AssertHeld() }
+
+// Detach returns a context that the fleet cancels together with the request's, but that
+// outlasts the caller's. Call it at most once, and before MarkStream.
+func (c *Request[T]) Detach() (context.Context, context.CancelCauseFunc) {
+	ctx, cancel := c.tenancy.lease.WithContext(c.tenancy.ctx)
+	c.ctx.detached.Store(&cancel)
+	return ctx, cancel
 }
 
 // MarkSocket declares that the request is a WebSocket once it has become a stream.

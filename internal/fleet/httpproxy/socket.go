@@ -1,0 +1,168 @@
+package httpproxy
+
+import (
+	"bufio"
+	"context"
+	"crypto/tls"
+	"io"
+	"net"
+	"os"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"example.com/tenure/internal/fleet/link"
+)
+
+// A socket is a hijacked connection. Its request lasts until it is closed, and it is closed
+// soon after the fleet has cancelled that request.
+type socket struct {
+	net.Conn
+	gate       Gate
+	open       context.Context
+	markClosed context.CancelFunc
+
+	reading chan struct{} // holds a token during each read; a mutex would stop virtual time
+	in      *bufio.Reader // the server's, which may have read ahead
+
+	uses   atomic.Uint64 // reads that have started, and writes that have succeeded
+	polled atomic.Bool   // the program has the descriptor, so a read ahead would hide data from it
+}
+
+func newSocket(conn net.Conn, in *bufio.Reader, gate Gate, lastWords time.Duration) *socket {
+	s := &socket{Conn: conn, in: in, gate: gate, reading: make(chan struct{}, 1)}
+	s.open, s.markClosed = context.WithCancel(context.Background())
+	served, release := gate.Detach() // a timeout of middleware must not close the connection
+	go func() {
+		defer release(nil)
+		select {
+		case <-served.Done():
+			s.closesWithin(lastWords)
+			_ = s.Close() // the handler's next read or write fails
+		case <-s.open.Done():
+		}
+	}()
+	return s
+}
+
+// closesWithin waits for Close, for at most d.
+func (s *socket) closesWithin(d time.Duration) {
+	select {
+	case <-s.open.Done():
+	case <-time.After(d):
+	}
+}
+
+// awaitClose waits for the goroutines to which a handler has left the connection. It also
+// returns if they have dropped the connection without closing it. That is so if they do not
+// use it for patience after its end, or for clientStall after data has arrived.
+func (s *socket) awaitClose(patience time.Duration) {
+	if s.polled.Load() {
+		<-s.open.Done()
+	}
+	for s.open.Err() == nil {
+		s.reading <- struct{}{}
+		_, err := s.in.Peek(1)
+		before := s.uses.Load()
+		<-s.reading
+		if err != nil {
+			s.closesWithin(patience)
+		} else {
+			s.closesWithin(clientStall)
+		}
+		if s.uses.Load() == before {
+			return
+		}
+	}
+}
+
+func (s *socket) Read(p []byte) (int, error) { return s.readFrom(s.Conn, p) }
+
+func (s *socket) readFrom(source io.Reader, p []byte) (int, error) {
+	s.reading <- struct{}{}
+	defer func() { <-s.reading }()
+	s.uses.Add(1)
+	if s.in.Buffered() > 0 {
+		source = s.in
+	}
+	return source.Read(p)
+}
+
+// A serverReader reads a socket through the server's reader, whose errors cancel the
+// request's context.
+type serverReader struct{ *socket }
+
+func (r serverReader) Read(p []byte) (int, error) { return r.readFrom(r.in, p) }
+
+// Write closes the connection if the lease is not held, so that a former owner acknowledges
+// nothing. A WebSocket's close frame reveals no state, and passes.
+func (s *socket) Write(p []byte) (int, error) {
+	if err := s.gate.CheckLease(); err != nil && !isCloseFrame(p) {
+		_ = s.Close() // the lease may resume, but the data is lost
+		return 0, err
+	}
+	n, err := s.Conn.Write(p)
+	if err == nil {
+		s.uses.Add(1)
+	}
+	return n, err
+}
+
+func isCloseFrame(p []byte) bool { return len(p) >= 2 && p[0] == 0x88 && len(p) == 2+int(p[1]) }
+
+func (s *socket) CloseWrite() error { return link.CloseWrite(s.Conn) }
+
+func (s *socket) Close() error {
+	defer s.markClosed()
+	return s.Conn.Close()
+}
+
+// withMethodsOf adds the optional methods of the server's connection.
+func (s *socket) withMethodsOf(conn net.Conn) net.Conn {
+	switch conn := conn.(type) {
+	case tcpMethods:
+		return tcpSocket{s, conn}
+	case tlsMethods:
+		return tlsSocket{s, conn}
+	}
+	return s
+}
+
+// tcpMethods are those of a [net.TCPConn] that transfer no data.
+type tcpMethods interface {
+	syscall.Conn
+	File() (*os.File, error)
+	CloseRead() error
+	SetKeepAlive(bool) error
+	SetKeepAliveConfig(net.KeepAliveConfig) error
+	SetKeepAlivePeriod(time.Duration) error
+	SetLinger(int) error
+	SetNoDelay(bool) error
+	SetReadBuffer(int) error
+	SetWriteBuffer(int) error
+}
+
+type tcpSocket struct {
+	*socket
+	tcpMethods
+}
+
+func (s tcpSocket) SyscallConn() (syscall.RawConn, error) {
+	s.polled.Store(true)
+	return s.tcpMethods.SyscallConn()
+}
+
+func (s tcpSocket) File() (*os.File, error) {
+	s.polled.Store(true)
+	return s.tcpMethods.File()
+}
+
+type tlsMethods interface {
+	ConnectionState() tls.ConnectionState
+	NetConn() net.Conn
+}
+
+type tlsSocket struct {
+	*socket
+	tlsMethods
+}

@@ -1,0 +1,213 @@
+package httpproxy_test
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"example.com/tenure/holder"
+)
+
+// upgraded returns a handler that passes its hijacked connection to use. It responds to
+// other requests with its replica's name.
+func upgraded(use func(context.Context, net.Conn, *bufio.Reader)) plainHandler {
+	return func(w http.ResponseWriter, r *http.Request, at string) {
+		if r.Header["Upgrade"] == nil {
+			io.WriteString(w, at)
+			return
+		}
+		conn, buffered, err := http.NewResponseController(w).Hijack()
+		if err != nil {
+			panic(err)
+		}
+		io.WriteString(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
+		use(r.Context(), conn, buffered.Reader)
+	}
+}
+
+type clientSocket struct {
+	net.Conn
+	in *bufio.Reader
+}
+
+// upgrade opens a socket, and sends early before the response.
+func (s *rollout) upgrade(at *replica, target, early string) clientSocket {
+	conn := must(s.network.Dial(s.Context(), at.addr))
+	s.Cleanup(func() { conn.Close() })
+	fmt.Fprintf(conn, "GET %s HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n%s", target, early)
+	c := clientSocket{conn, bufio.NewReader(conn)}
+	if response := must(http.ReadResponse(c.in, nil)); response.StatusCode != http.StatusSwitchingProtocols {
+		s.Fatal(response.Status)
+	}
+	return c
+}
+
+func (c clientSocket) echoes() bool {
+	io.WriteString(c, "hello\n")
+	line, _ := c.in.ReadString('\n')
+	return line == "hello\n"
+}
+
+// rest returns what arrives before the connection ends.
+func (c clientSocket) rest() (string, error) {
+	c.SetReadDeadline(time.Now().Add(time.Second))
+	rest, err := io.ReadAll(c.in)
+	return string(rest), err
+}
+
+var socketHandlers = map[string]func(context.Context, net.Conn, *bufio.Reader){
+	"blocks":        func(_ context.Context, conn net.Conn, in *bufio.Reader) { io.Copy(conn, in) },
+	"returns early": func(_ context.Context, conn net.Conn, _ *bufio.Reader) { go io.Copy(conn, conn) },
+	"waits for its context": func(ctx context.Context, conn net.Conn, in *bufio.Reader) {
+		go func() {
+			io.Copy(conn, in)
+			io.Copy(io.Discard, in) // the error of a read cancels the context
+		}()
+		<-ctx.Done()
+	},
+	"polls": func(_ context.Context, conn net.Conn, _ *bufio.Reader) {
+		go func() {
+			for {
+				conn.SetReadDeadline(time.Now().Add(30 * time.Second))
+				_, err := io.Copy(conn, conn)
+				if timeout, ok := err.(net.Error); !ok || !timeout.Timeout() {
+					return
+				}
+			}
+		}()
+	},
+}
+
+func TestSocketLeavesAFormerOwner(t *testing.T) {
+	for name, use := range socketHandlers {
+		for event, depart := range departures {
+			t.Run(name+"/"+event, func(t *testing.T) {
+				inRollout(t, "HTTP1", upgraded(use), func(s *rollout) {
+					sockets := []clientSocket{s.upgrade(s.old, "/", ""), s.upgrade(s.next, "/", "")}
+					time.Sleep(2 * time.Minute)
+					if !sockets[0].echoes() || !sockets[1].echoes() || s.send("POST", s.next.url(), "") != "200 old" {
+						s.Fatal("an idle socket has not kept its tenant awake")
+					}
+					go depart(s)
+					for range 150 {
+						began := time.Now()
+						got := s.send("POST", s.next.url(), "")
+						if took := time.Since(began); event != "lapse" && (took > time.Second || !strings.HasPrefix(got, "200")) {
+							s.Errorf("got %q after %v", got, took)
+						}
+						time.Sleep(100 * time.Millisecond)
+					}
+					for _, c := range sockets {
+						if _, err := c.rest(); err != nil {
+							s.Errorf("a socket is still open: %v", err)
+						}
+					}
+				})
+			})
+		}
+	}
+}
+
+func TestLastWordsOfASocket(t *testing.T) {
+	const closeFrame = "\x88\x02\x03\xf4"
+	for event, want := range map[string]string{"move": closeFrame + "bye", "lapse": closeFrame} {
+		inRollout(t, "HTTP1", upgraded(func(ctx context.Context, conn net.Conn, _ *bufio.Reader) {
+			<-ctx.Done()
+			io.WriteString(conn, closeFrame)
+			time.Sleep(400 * time.Millisecond)
+			io.WriteString(conn, "bye")
+			time.Sleep(200 * time.Millisecond)
+			io.WriteString(conn, "too late")
+		}), func(s *rollout) {
+			c := s.upgrade(s.old, "/", "")
+			departures[event](s)
+			time.Sleep(2 * holder.DefaultTTL)
+			if got, err := c.rest(); got != want || err != nil {
+				s.Errorf("%s: got %q, %v; want %q", event, got, err, want)
+			}
+		})
+	}
+}
+
+func TestDroppedSocketLetsItsTenantSleep(t *testing.T) {
+	handlers := map[string]func(context.Context, net.Conn, *bufio.Reader){
+		"never reads": func(context.Context, net.Conn, *bufio.Reader) {},
+		"keeps writing": func(_ context.Context, conn net.Conn, _ *bufio.Reader) {
+			go func() {
+				for range 200 {
+					time.Sleep(time.Second)
+					io.WriteString(conn, "tick")
+				}
+			}()
+		},
+	}
+	for name, use := range socketHandlers {
+		handlers[name] = use
+	}
+	for name, use := range handlers {
+		for _, goodbye := range []string{"", "bye"} {
+			t.Run(name+"/"+goodbye, func(t *testing.T) {
+				inRollout(t, "HTTP1", upgraded(use), func(s *rollout) {
+					c := s.upgrade(s.old, "/", "")
+					time.Sleep(time.Second)
+					io.WriteString(c, goodbye)
+					c.Close()
+					time.Sleep(3 * time.Minute)
+					if owner, ok := s.old.Owner("ann"); ok {
+						s.Errorf("the tenant is still open on %s", owner.Replica)
+					}
+				})
+			})
+		}
+	}
+}
+
+func TestSocketOutlivesItsContext(t *testing.T) {
+	inRollout(t, "HTTP1", upgraded(func(ctx context.Context, conn net.Conn, _ *bufio.Reader) {
+		context.AfterFunc(ctx, func() { io.Copy(conn, conn) }) // as in net/http, that is when the handler returns
+	}), func(s *rollout) {
+		plain, limited := s.upgrade(s.old, "/", "early\n"), s.upgrade(s.old, "/?timeout", "")
+		time.Sleep(time.Minute)
+		plain.SetDeadline(time.Now().Add(time.Second))
+		if early, _ := plain.in.ReadString('\n'); early != "early\n" || !plain.echoes() {
+			s.Errorf("the socket does not echo; its first line is %q", early)
+		}
+		if !limited.echoes() {
+			s.Error("the timeout of middleware has closed the socket")
+		}
+		s.drain()
+		if _, err := limited.rest(); err != nil {
+			s.Errorf("the socket has outlived its tenant: %v", err)
+		}
+	})
+}
+
+func TestSocketKeepsOptionalMethods(t *testing.T) {
+	s := newService(t)
+	has := make(chan string, 1)
+	handler := s.own(s.join("owner")).Handle(ann, func(w http.ResponseWriter, _ *http.Request, _ string) error {
+		conn, _, err := http.NewResponseController(w).Hijack()
+		if err != nil {
+			return err
+		}
+		_, half := conn.(interface{ CloseWrite() error })
+		_, secure := conn.(interface{ NetConn() net.Conn })
+		_, raw := conn.(syscall.Conn)
+		has <- fmt.Sprint(half, secure, raw)
+		return conn.Close()
+	})
+	for want, server := range map[string]*httptest.Server{"true false true": httptest.NewServer(handler), "true true false": httptest.NewTLSServer(handler)} {
+		defer server.Close()
+		s.client = server.Client()
+		s.want(s.send("POST", server.URL, ""), "error: ")
+		s.want(<-has, want)
+	}
+}
