@@ -18,6 +18,7 @@ import (
 	"os"
 	"os/signal"
 	"syscall"
+	"time"
 
 	_ "github.com/jackc/pgx/v5/stdlib"
 	"github.com/prometheus/client_golang/prometheus"
@@ -30,6 +31,9 @@ type app struct {
 	httpAddr, dataDir string
 	seeds, listen     string
 	insecure          bool
+
+	httpAdvertise, advertise string
+	ttl                      time.Duration
 
 	db       *sql.DB
 	registry *prometheus.Registry
@@ -44,6 +48,9 @@ func main() {
 	flag.StringVar(&a.listen, "listen", "", "address for the other replicas (default from -seeds)")
 	flag.StringVar(&a.dataDir, "data", "orders-data", "directory of this replica")
 	flag.BoolVar(&a.insecure, "insecure", false, "allow addresses beyond loopback, without TLS")
+	flag.StringVar(&a.httpAdvertise, "http-advertise", "", "address at which the other replicas reach -http (default from -http)")
+	flag.StringVar(&a.advertise, "advertise", "", "address at which the other replicas reach -listen (default from -listen)")
+	flag.DurationVar(&a.ttl, "ttl", 0, "duration of a lease (default 10s)")
 	flag.Parse()
 	if a.dbURL == "" || a.storeURL == "" || flag.NArg() > 0 {
 		slog.Error("set -db and -store, and no arguments; see -help")
