@@ -43,6 +43,8 @@ func (o *Options) Parse(flags *flag.FlagSet, args []string) error {
 }
 
 // Flags returns default options and declares their flags; see [Options.AddFlags].
+//
+// Deprecated: Use [Parse], which also declares --seeds and the other flags since 0.5.0.
 func Flags(flags *flag.FlagSet) *Options {
 	o := new(Options)
 	o.AddFlags(flags)
@@ -50,8 +52,9 @@ func Flags(flags *flag.FlagSet) *Options {
 }
 
 // AddFlags declares the flags that a replica had in 0.5.0, as [Options.Parse] does. It never
-// declares another name, because the program may declare that name afterwards. Use Parse
-// to get the later flags too.
+// declares another name, because the program may declare that name afterwards.
+//
+// Deprecated: Use [Options.Parse], which also declares --seeds and the other later flags.
 func (o *Options) AddFlags(flags *flag.FlagSet) {
 	own := flag.NewFlagSet("", flag.ContinueOnError)
 	o.defaultID = o.defaultID || o.ID == ""
@@ -87,7 +90,7 @@ func (o *Options) AddFlags(flags *flag.FlagSet) {
 	o.defaultTimeout = o.ShutdownTimeout == 0
 	o.ShutdownTimeout = cmp.Or(o.ShutdownTimeout, defaultShutdownTimeout)
 	own.Var((*input.Duration)(&o.ShutdownTimeout), "shutdown-timeout", "`duration` that the whole shutdown may take; --grace adds to the default")
-	own.Var((*input.Duration)(&o.Grace), "grace", "`duration` for a tenant's running requests, streams and jobs to finish before a shutdown or a rebalancing moves it (at least 4s)")
+	own.Var((*input.Duration)(&o.Grace), "grace", "`duration` for a tenant's running requests, streams, jobs and Run to finish before a shutdown or a rebalancing moves it (at least 4s)")
 	for name, isDefault := range map[string]*bool{"id": &o.defaultID, "http": &o.defaultHTTP, "shutdown-timeout": &o.defaultTimeout} {
 		f := own.Lookup(name)
 		f.Value = defaulted{f.Value.(flag.Getter), isDefault}

@@ -36,7 +36,8 @@ const (
 )
 
 // Options configure a replica. The zero value is a single replica on loopback, with
-// its data in files. Errors name a field by its flag; see [Parse].
+// its data in files. Errors name a field by its flag, and also by its own name unless
+// the program has declared the flags; see [Parse].
 type Options struct {
 	// ID names the replica and its node. The default is r1, or with Seeds the host's name and a suffix.
 	ID string
@@ -112,10 +113,10 @@ type Options struct {
 	// unready, so that load balancers can stop sending requests.
 	ShutdownDelay time.Duration
 	// ShutdownTimeout limits the whole shutdown, including the delay. The default is 30 s
-	// plus the grace period.
+	// plus the grace period. With fleet.Config.Run, a Patience above its default adds the difference.
 	ShutdownTimeout time.Duration
 	// Grace, if not 0, sets fleet.Config.Grace: how long a shutdown or a rebalancing waits
-	// for a tenant's running requests, streams and jobs.
+	// for a tenant's running requests, streams, jobs and Run.
 	Grace time.Duration
 	// SocketIdle, if not 0, sets fleet.Config.SocketIdle: after how long without a message a
 	// WebSocket no longer delays a move.
@@ -273,6 +274,9 @@ func (o *Options) resolveCluster() (err error) {
 	}
 	if len(listed)+len(cluster) == 0 && !o.hasSeats() {
 		listed = []node.Peer{{ID: o.ID, Addr: defaultNode}}
+		if _, port, err := net.SplitHostPort(input.TrimAddr(o.NodeListen)); err == nil && !strings.HasSuffix(defaultNode, ":"+port) && o.Network == nil && !o.emptySeeds {
+			return invalid("--node-listen", o.NodeListen, "an address with the port of "+defaultNode+", where a single replica reaches its node; for another port, set --peers or --seeds")
+		}
 	}
 	o.Peers, o.Cluster = nil, nil
 	for _, addr := range cluster {
@@ -324,6 +328,9 @@ func (o *Options) resolveAddresses() (err error) {
 		if o.NodeListen, err = o.listenAddr("--node-listen", o.NodeListen); err != nil {
 			return err
 		}
+	}
+	if o.nodeAddr() != "" && strings.HasSuffix(o.NodeListen, ":0") { // the replica would wait for its own node forever
+		return invalid("--node-listen", o.NodeListen, "an address with a port other than 0, because the node is reached at "+o.nodeAddr()+"; for another address, set --peers or --seeds")
 	}
 	if o.Advertise != "" {
 		if o.Advertise, err = o.dialAddr("--advertise", o.Advertise); err != nil {

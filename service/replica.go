@@ -8,12 +8,15 @@
 //
 // A replica has a node, TLS, forwarding, probes, metrics, a graceful shutdown, and a durable
 // store unless [Options.NoStore] is set. An existing program keeps its own flags, signals,
-// router and logger; see docs/guides/service.md. A new one can get its options from
-// [Parse]. For only a lock or a leader, use package embedded.
+// router and logger, and fills in [Options] itself; see docs/guides/service.md. A new program
+// should get its options from [Parse], or from [Options.Parse] if it has other defaults or its own
+// flag set. [Replica.Go] runs a background job or a second server. For only a lock or a leader, use package embedded.
 //
 // Instead of seeds, [Options.Peers] can name fixed voters, and [Options.Cluster] standalone nodes.
 //
-// The package has no global state, and each of its parts can be used without it.
+// [Start] turns on a table of the process's lease owners, with which a restarted replica releases
+// the leases of its predecessor. On Linux, it also leaves two file descriptors open that every
+// subprocess inherits. Neither is undone by [Replica.Close].
 package service
 
 import (
@@ -70,6 +73,8 @@ type Replica struct {
 	fleet    member // nil before Join
 	indirect bool   // the fleet's transport connects to replicas as a client does
 
+	tasks tasks
+
 	serving     context.Context // cancelled by startAlarms
 	startAlarms context.CancelFunc
 
@@ -113,11 +118,20 @@ func SignalContext() context.Context {
 // Start starts a replica of the service with that name, which is also its fleet's.
 // It validates the options before it creates anything; nil means the defaults.
 //
+// Give each environment its own name or its own CA. Replicas with the same name that trust each
+// other form one fleet as soon as a seed leads from one to the other, as a reused address can.
+//
 // Start opens the listeners and a voter's node, and then waits until the cluster
 // responds and the store is usable. Meanwhile the node votes, and the replica logs
 // what it waits for. It gives up only when ctx is cancelled or the node fails.
 func Start(ctx context.Context, name string, options *Options) (*Replica, error) {
-	o, err := cmp.Or(options, new(Options)).resolve(name)
+	options = cmp.Or(options, new(Options))
+	r, err := start(ctx, name, options)
+	return r, options.nameFields(err)
+}
+
+func start(ctx context.Context, name string, options *Options) (*Replica, error) {
+	o, err := options.resolve(name)
 	if err != nil {
 		return nil, err
 	}
@@ -137,6 +151,7 @@ func Start(ctx context.Context, name string, options *Options) (*Replica, error)
 	}
 	r.serving, r.startAlarms = context.WithCancel(context.Background())
 	r.alive, r.fail = context.WithCancelCause(context.Background())
+	r.tasks.ctx, r.tasks.cancel = context.WithCancel(context.Background())
 	r.close = sync.OnceValue(r.closeAll)
 	r.setUnready("starting")
 	r.openLogs()
@@ -257,9 +272,12 @@ func Join[T any](ctx context.Context, r *Replica, cfg fleet.Config[T]) (*fleet.F
 		return nil, cmp.Or(context.Cause(r.alive), err)
 	}
 	r.fleet, r.closeFleet, r.listener = f, sync.OnceValue(f.Close), f.Listener(roomyListener{r.listener, r.idle})
-	r.AddMetrics(f.WriteMetrics)
+	r.AddMetrics(r.tasks.withLockMetrics(f.WriteMetrics))
 	o.Grace = cfg.Grace
 	r.allowForGrace()
+	if cfg.Run != nil {
+		r.allowForRun(cfg.Patience)
+	}
 	if repair != nil {
 		if err := repair.start(ctx); err != nil {
 			return nil, err
@@ -288,8 +306,7 @@ func transportOn(network node.Network) *http.Transport {
 // [Options.NoStore], it is nil.
 func (r *Replica) Store() *durable.Store { return r.store }
 
-// Cluster returns a client of the lease cluster, for example for locks. It is valid
-// until the replica is closed.
+// Cluster returns a client of the lease cluster. It is valid until the replica is closed.
 func (r *Replica) Cluster() *client.Client { return r.cluster }
 
 // Options returns the options in effect, with the defaults, the addresses of the
@@ -307,6 +324,7 @@ func (r *Replica) Close() error {
 
 func (r *Replica) closeAll() error {
 	r.fail(errClosed)
+	r.tasks.cancel()
 	var errs []error
 	if r.listener != nil {
 		_ = r.listener.Close() // the server may have closed it
@@ -314,6 +332,7 @@ func (r *Replica) closeAll() error {
 	if r.fleet != nil {
 		errs = append(errs, r.closeFleet())
 	}
+	errs = append(errs, r.tasks.stop(time.Now().Add(taskWait)))
 	if r.admin != nil {
 		errs = append(errs, r.admin.Close())
 	}

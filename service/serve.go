@@ -33,7 +33,7 @@ const (
 
 // Serve serves handler until ctx is cancelled or the replica fails. It then becomes
 // unready, waits for ShutdownDelay, hands the tenants over, finishes the running
-// requests and closes the replica, all within ShutdownTimeout.
+// requests and the functions of [Replica.Go], and closes the replica, all within ShutdownTimeout.
 //
 // It returns nil after a complete shutdown that ctx requested.
 func (r *Replica) Serve(ctx context.Context, handler http.Handler) error {
@@ -153,12 +153,16 @@ func (r *Replica) shutDown(server *http.Server, cause error) error {
 		time.Sleep(r.options.ShutdownDelay)
 		drainErr = r.fleet.Drain(ctx)
 		r.lateRequests.Await(ctx, 100*time.Millisecond) // Drain waited only for those of other replicas
+		r.tasks.cancel()
 		if err := server.Shutdown(ctx); err != nil {
 			stopErr = fmt.Errorf("wait for running requests: %w", err)
 		} else {
 			r.awaitUpgrades(ctx)
 		}
+		deadline, _ := ctx.Deadline()
+		_ = r.tasks.stop(deadline) // close reports its error
 	}
+	r.tasks.cancel()
 	_ = server.Close() // its only error is from the listener
 	_ = r.closeFleet() // close reports its error
 	if r.seats != nil {

@@ -184,8 +184,7 @@ func (t *rowsTenant) close() error { return errors.Join(t.pool.Close(), t.Close(
 func serve(ctx context.Context, routes []string) error {
 	options := &service.Options{Schemes: schemes, Network: relayed{node.TCP(), routes}}
 	flags := flag.NewFlagSet("replica", flag.ExitOnError)
-	options.AddFlags(flags)
-	_ = flags.Parse(os.Args[1:])
+	_ = options.Parse(flags, os.Args[1:])
 	r, err := service.Start(ctx, "rows", options)
 	if err != nil {
 		return err

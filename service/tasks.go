@@ -1,0 +1,127 @@
+package service
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"example.com/tenure/holder"
+	"example.com/tenure/lock"
+)
+
+const (
+	// taskWait is how long a replica that cannot shut down gracefully waits for its tasks.
+	taskWait = 5 * time.Second
+	// lastWait is the wait of a shutdown that has used up its time on something else.
+	lastWait = 500 * time.Millisecond
+	// releaseWait outlasts an election.
+	releaseWait = 3 * time.Second
+)
+
+var errTaskRuns = errors.New("a function of Replica.Go has not returned after its cancellation; the replica's locks will expire")
+
+// tasks are the functions of [Replica.Go], and the locks of [Replica.Locks].
+type tasks struct {
+	ctx     context.Context
+	cancel  context.CancelFunc
+	running sync.WaitGroup
+
+	created sync.Once
+	holder  atomic.Pointer[holder.Holder] // nil until the program asks for locks
+
+	stopped sync.Once
+	err     error // of stop
+}
+
+// Go starts a part of the program that needs the replica, such as an election or a second
+// server. Call it before [Replica.Serve].
+//
+// ctx is cancelled when the replica has handed its tenants over, or at [Replica.Close]. The
+// replica keeps forwarding requests and renewing locks until run has returned, within
+// ShutdownTimeout. If run fails before the cancellation, the replica shuts down and Serve returns
+// the error. A job that should survive its errors must therefore retry, as in the example.
+func (r *Replica) Go(run func(ctx context.Context) error) {
+	r.tasks.running.Go(func() {
+		switch err := run(r.tasks.ctx); {
+		case err == nil:
+		case r.tasks.ctx.Err() == nil:
+			r.fail(err)
+		case !errors.Is(err, context.Canceled) && !errors.Is(err, http.ErrServerClosed):
+			r.log.Warn("a function of Replica.Go failed during the shutdown", "error", err)
+		}
+	})
+}
+
+// Locks returns locks and elections with the replica's ID, logger and Options.TTL. With
+// AutoRecover, they stop as its tenants do. Their metrics have the label holder="locks".
+//
+// Use them inside [Replica.Go]. The replica releases them when those functions have returned,
+// and before its node stops.
+func (r *Replica) Locks() *lock.Locks {
+	r.tasks.created.Do(func() {
+		cfg := r.choreHolder()
+		cfg.DisableLifeline = false // a busy replica keeps its locks, as in package embedded
+		h, err := holder.New(cfg)
+		if err != nil {
+			panic(err) // Start has validated the ID and the TTL
+		}
+		r.tasks.holder.Store(h)
+	})
+	return lock.New(r.tasks.holder.Load())
+}
+
+// stop cancels the tasks, waits for them until the deadline, and releases the locks. Later
+// calls return the result of the first.
+func (t *tasks) stop(deadline time.Time) error {
+	t.stopped.Do(func() {
+		t.cancel()
+		returned, done := context.WithCancel(context.Background())
+		go func() {
+			defer done()
+			t.running.Wait()
+		}()
+		select {
+		case <-returned.Done():
+			t.err = t.releaseLocks()
+		case <-time.After(max(time.Until(deadline), lastWait)):
+			t.err = errTaskRuns // a release would let the next leader start during a batch
+		}
+	})
+	return t.err
+}
+
+func (t *tasks) releaseLocks() error {
+	h := t.holder.Load()
+	if h == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), releaseWait)
+	defer cancel()
+	return h.Close(ctx)
+}
+
+// withLockMetrics adds the series of the locks to those of the fleet's holder, which have the
+// same names. The text format requires the series of one name to be adjacent.
+func (t *tasks) withLockMetrics(writeFleet func(io.Writer) error) func(io.Writer) error {
+	return func(w io.Writer) error {
+		h := t.holder.Load()
+		if h == nil {
+			return writeFleet(w)
+		}
+		var fleet, locks strings.Builder
+		err := errors.Join(writeFleet(&fleet), h.WriteMetrics(&locks))
+		text := fleet.String()
+		for line := range strings.Lines(locks.String()) {
+			if name, value, _ := strings.Cut(line, " "); name != "#" {
+				text = strings.Replace(text, "\n"+name+" ", "\n"+name+`{holder="locks"} `+value+name+" ", 1)
+			}
+		}
+		_, writeErr := io.WriteString(w, text)
+		return errors.Join(err, writeErr)
+	}
+}

@@ -1,0 +1,156 @@
+package service
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"path/filepath"
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/prometheus/client_golang/prometheus"
+
+	"example.com/tenure/fleet"
+	"example.com/tenure/internal/freeport"
+	"example.com/tenure/metrics"
+	"example.com/tenure/node"
+)
+
+// join starts a replica. Only r1 votes.
+func (s *site) join(id string, timeout time.Duration) (*Replica, *fleet.Fleet[string]) {
+	r, err := Start(s.Context(), "jobs", &Options{
+		ID: id, Peers: s.peers, HTTP: freeport.For(s), Data: filepath.Join(s.dir, id), NoStore: true,
+		TTL: time.Minute, ShutdownTimeout: timeout, Logger: hclog.NewNullLogger(),
+	})
+	s.must(err)
+	s.Cleanup(func() { r.Close() })
+	f, err := Join(s.Context(), r, fleet.Config[string]{Tenants: fleet.OnDemand(fleet.Demand{}), Open: openName})
+	s.must(err)
+	return r, f
+}
+
+func TestFailedTaskStopsTheReplica(t *testing.T) {
+	r, _ := newSite(t, 1).join("r1", 0)
+	failure := errors.New("the job has failed")
+	r.Go(func(context.Context) error { return nil })
+	r.Go(func(context.Context) error { return failure })
+	if err := r.Serve(t.Context(), http.NotFoundHandler()); !errors.Is(err, failure) {
+		t.Errorf("Serve returned %v", err)
+	}
+}
+
+func TestLocksAreReleasedOnlyAfterTheTasks(t *testing.T) {
+	for _, hangs := range []bool{false, true} {
+		t.Run(map[bool]string{false: "returns", true: "hangs"}[hangs], func(t *testing.T) {
+			s := newSite(t, 1)
+			voter, _ := s.join("r1", 0)
+			s.serve(voter)
+			r, _ := s.join("r2", map[bool]time.Duration{true: 3 * time.Second}[hangs])
+			_, _, err := r.Locks().Lock(t.Context(), "job")
+			must(t, err)
+			r.Go(func(ctx context.Context) error {
+				<-ctx.Done()
+				if hangs {
+					<-t.Context().Done()
+				}
+				return ctx.Err()
+			})
+			stopped, stop := context.WithCancel(t.Context())
+			stop()
+			if err := r.Serve(stopped, http.NotFoundHandler()); (err != nil) != hangs {
+				t.Errorf("Serve returned %v", err)
+			}
+			_ = r.close() // waits for an overdue shutdown
+			if _, _, err := voter.Locks().TryLock(t.Context(), "job"); (err != nil) != hangs {
+				t.Errorf("TryLock returned %v", err)
+			}
+		})
+	}
+}
+
+func TestLocksHaveMetrics(t *testing.T) {
+	r, _ := newSite(t, 1).join("r1", 0)
+	_, _, err := r.Locks().Lock(t.Context(), "job")
+	must(t, err)
+	var text bytes.Buffer
+	must(t, r.WriteMetrics(&text))
+	if !strings.Contains(text.String(), "\ntenure_holder_leases{holder=\"locks\"} 1\ntenure_holder_leases ") {
+		t.Errorf("the metrics lack the lock:\n%s", &text)
+	}
+	registry := prometheus.NewPedanticRegistry()
+	registry.MustRegister(metrics.Collect(r))
+	_, err = registry.Gather()
+	must(t, err)
+}
+
+func TestShutdownRedirectsAForwardedLongPoll(t *testing.T) {
+	s := newSite(t, 1)
+	polling := make(chan struct{})
+	serve := func(ctx context.Context, r *Replica, f *fleet.Fleet[string]) error {
+		return r.Serve(ctx, f.Handle(func(*http.Request) string { return "ann" }, func(_ http.ResponseWriter, req *http.Request, _ string) error {
+			close(polling)
+			<-req.Context().Done()
+			return nil
+		}))
+	}
+	owner, f := s.join("r1", 0)
+	must(t, f.Do(t.Context(), "ann", func(context.Context, string) error { return nil }))
+	go serve(t.Context(), owner, f)
+	entry, g := s.join("r2", 12*time.Second)
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	served := make(chan error, 1)
+	go func() { served <- serve(ctx, entry, g) }()
+	go func() {
+		<-polling
+		stop()
+	}()
+	request, _ := http.NewRequest("GET", "http://"+entry.Options().HTTP+"/poll?since=1", nil)
+	response, err := http.DefaultTransport.RoundTrip(request)
+	must(t, err)
+	defer response.Body.Close()
+	if body, _ := io.ReadAll(response.Body); response.StatusCode != http.StatusTemporaryRedirect {
+		t.Errorf("got %d %s", response.StatusCode, body)
+	}
+	must(t, <-served)
+}
+
+func TestNodeThatCouldNotBeReachedIsRefused(t *testing.T) {
+	for _, o := range []Options{
+		{NodeListen: "127.0.0.1:0"},
+		{NodeListen: "127.0.0.1:7600"},
+		{NodeListen: "127.0.0.1:0", Peers: []node.Peer{{ID: "r1", Addr: "127.0.0.1:7600"}}},
+		{NodeListen: "127.0.0.1:0", Seeds: []string{"127.0.0.1:7600"}, NodeAdvertise: "127.0.0.1:7600"},
+	} {
+		if _, err := o.resolve("notes"); err == nil || !strings.Contains(err.Error(), "invalid --node-listen") {
+			t.Errorf("%s with %v%v: %v", o.NodeListen, o.Peers, o.Seeds, err)
+		}
+	}
+	_, err := Options{NodeListen: "localhost:7501"}.resolve("notes")
+	must(t, err)
+}
+
+func TestErrorsNameFields(t *testing.T) {
+	_, err := Start(t.Context(), "notes", &Options{HTTP: ":8080"})
+	for _, want := range []string{"--http is Options.HTTP", "is Options.TLSCA", "is Options.Insecure"} {
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("no %q in %v", want, err)
+		}
+	}
+	parsed, err := parse("--http", ":8080")
+	must(t, err)
+	if _, err := Start(t.Context(), "notes", parsed); err == nil || strings.Contains(err.Error(), "Options.") {
+		t.Errorf("with flags: %v", err)
+	}
+	for flag, path := range fieldOfFlag {
+		name, _, _ := strings.Cut(path, ".")
+		if _, ok := reflect.TypeFor[Options]().FieldByName(name); !ok {
+			t.Errorf("--%s names the unknown field %s", flag, path)
+		}
+	}
+}
