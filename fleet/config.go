@@ -87,8 +87,11 @@ type Config[T any] struct {
 	// Use t directly. A closing tenant refuses its Run's calls of [Fleet.Do], and Run cannot delete it.
 	//
 	// If Run returns nil, the tenant stays open. After an error or a panic, the tenant is
-	// reopened, and the next Run starts after a backoff from 1 s to 1 minute. Run does not
-	// keep an [OnDemand] tenant awake, and does not wake it: use [Fixed], [Poll] or Alarm.
+	// reopened. It moves after 2 s, unless Run also fails for most tenants of every other replica.
+	// If it has just failed on two others, it moves only after a minute. While it stays, the next
+	// Run starts after a backoff of up to a minute.
+	//
+	// Run does not keep an [OnDemand] tenant awake, and does not wake it: use [Fixed], [Poll] or Alarm.
 	Run func(ctx context.Context, t T) error
 	// Sync, if set, makes everything that a request may have seen durable. It runs
 	// after each request and [Fleet.Do], also a failed one, and before each piece of a

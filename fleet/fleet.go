@@ -82,6 +82,9 @@ func Join[T any](ctx context.Context, cfg Config[T]) (*Fleet[T], error) {
 	if demand != nil {
 		f.attrs.Set(state.AttrDemand, strconv.Itoa(demand.MaxOpen))
 	}
+	if cfg.Run != nil {
+		f.announceFailing(false)
+	}
 	if cfg.Open != nil {
 		f.holder, err = holder.New(holder.Config{
 			Store: cfg.Cluster, Replica: cfg.Replica, TTL: cfg.TTL, Margin: cfg.Margin, Clock: cfg.Clock, Logger: cfg.Logger.Named("holder"),
@@ -111,6 +114,7 @@ func Join[T any](ctx context.Context, cfg Config[T]) (*Fleet[T], error) {
 		Metrics: &f.metrics, Opened: f.monitor.opened, RunFailed: f.monitor.runFailed, Logger: cfg.Logger, OpenTimeout: cfg.OpenTimeout, MoveTime: cfg.moveTime(),
 		MaxOpening: cfg.MaxOpening, MaxClosing: cfg.MaxClosing, Demand: demand, MayBeListed: cfg.Tenants.filter(), Elsewhere: refer,
 		Affinity: f.affinity(), Budget: extras.Budget, Grace: cfg.Grace, SocketIdle: cfg.SocketIdle, HungAfter: cfg.HungAfter,
+		AnnounceFailing: f.announceFailing,
 	})
 	f.planner = planner.New(planner.Config{
 		Store: cfg.Cluster, Holder: f.holder, Keys: f.keys, WithTable: f.tenants.WithTable, Work: f.work, Logger: cfg.Logger,

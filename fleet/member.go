@@ -2,6 +2,7 @@ package fleet
 
 import (
 	"errors"
+	"strconv"
 
 	"example.com/tenure"
 	"example.com/tenure/holder"
@@ -84,6 +85,10 @@ func (f *Fleet[T]) setAttr(name, value string) {
 	defer f.mu.Unlock()
 	f.attrs.Set(name, value)
 	task.Signal(f.reannounce)
+}
+
+func (f *Fleet[T]) announceFailing(fails bool) {
+	f.setAttr(state.AttrFailing, strconv.FormatBool(fails))
 }
 
 // affinity returns nil without Config.Affinity.

@@ -221,7 +221,7 @@ func (c *call) fleet(s fleetstate.Status) error {
 			is   bool
 		}{
 			{"dead", r.Dead}, {"leaving", r.Leaving}, {"cordoned", r.Cordoned}, {"plans", r.Plans},
-			{"unreachable", r.Unreachable}, {"full", r.Full}, {"wrong-mode", r.WrongMode},
+			{"unreachable", r.Unreachable}, {"full", r.Full}, {"wrong-mode", r.WrongMode}, {"run-fails", r.Fails},
 		} {
 			if state.is {
 				states = append(states, state.name)

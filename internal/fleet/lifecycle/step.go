@@ -318,7 +318,7 @@ func (s *step) heir() Party {
 		return Other
 	case v.OnDemand && (!v.Requests || v.Deletes): // it sleeps
 		return Nobody
-	case v.Vacating || v.Barred:
+	case v.Vacating || v.Barred || v.Barring:
 		return Nobody
 	}
 	return Me

@@ -14,16 +14,18 @@ const (
 	firstBar   = time.Second
 	longestBar = 5 * time.Minute
 	lastBar    = 5 * time.Second // of the last replica that can be tried
+
+	// barPerOpen makes a bar longer after a slow Open, because the tenant was unserved meanwhile.
+	barPerOpen = 5
 )
 
 // bar announces that this replica cannot serve a tenant, so that another one gets it.
 // It reports whether the key was set.
 //
-// The bar's pause starts when until is closed, or now if it is nil. It doubles with
-// each failure, and is longer after an attempt that took long, because the tenant was
-// unserved meanwhile. It is short if no other replica is left: the cause is then
+// The bar's pause starts when until is closed, or now if it is nil. It lasts at least
+// for first, and doubles with each failure. It is short if no other replica is left: the cause is then
 // probably shared, such as a database outage, and may end at any moment.
-func (s *Tenants[T]) bar(name string, took time.Duration, until <-chan struct{}) bool {
+func (s *Tenants[T]) bar(name string, first time.Duration, until <-chan struct{}) bool {
 	s.mu.Lock()
 	if s.demand != nil && until == nil && s.barred >= maxBars {
 		s.mu.Unlock()
@@ -34,7 +36,7 @@ func (s *Tenants[T]) bar(name string, took time.Duration, until <-chan struct{})
 		s.barred++
 	}
 	r.failures++
-	pause := min(max(firstBar, 5*took)<<min(r.failures-1, 16), max(longestBar, 60*took))
+	pause := min(max(firstBar, first)<<min(r.failures-1, 16), max(longestBar, 12*first))
 	if !s.table.AnyTarget(s.Me, s.table.Tenant(name).Barred...) {
 		pause = min(pause, lastBar)
 	}

@@ -197,7 +197,7 @@ func (s *Tenants[T]) openFailed(_ context.Context, r *record[T], a *attempt[T]) 
 		defer cancel()
 		_ = s.dropAlarms(ctx, r.name, a.lease) // a hint that stays causes another attempt
 	}
-	if unknown && s.policy.rejected(r.name) || !s.bar(r.name, a.tenancy.took, nil) && s.demand != nil {
+	if unknown && s.policy.rejected(r.name) || !s.bar(r.name, barPerOpen*a.tenancy.took, nil) && s.demand != nil {
 		return &refusal{"Open failed", a.openErr}
 	}
 	return fmt.Errorf("open: %w", a.openErr)

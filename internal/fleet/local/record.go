@@ -24,7 +24,7 @@ type record[T any] struct {
 	bars     int32 // bar keys that this replica holds
 	failures int32 // consecutive failures to open
 	waiters  waiters
-	runPause time.Duration // before the next call of Run, after it has failed
+	backoff  runBackoff
 	lastErr  error
 	changed  chan struct{} // closed at the next change; nil if nothing waits for one
 }

@@ -73,7 +73,7 @@ func (s *Tenants[T]) giveBack(r *record[T]) {
 func (s *Tenants[T]) abandon(r *record[T], p *tenancy[T]) {
 	r.expires = time.Now().Add(s.Work.TTL)
 	if !s.stopped() {
-		s.Work.Go(func() { s.bar(r.name, p.took, p.over) })
+		s.Work.Go(func() { s.bar(r.name, barPerOpen*p.took, p.over) })
 	}
 }
 

@@ -10,13 +10,6 @@ import (
 	"example.com/tenure/internal/fleet/task"
 )
 
-// After a failure, the next Run starts later. The pause doubles up to longestRunPause, and
-// starts over once a Run has lasted that long.
-const (
-	firstRunPause   = time.Second
-	longestRunPause = time.Minute
-)
-
 // A run is the call of Run in one tenancy.
 type run struct {
 	cancel context.CancelCauseFunc
@@ -30,10 +23,11 @@ func (s *Tenants[T]) startRun(r *record[T], p *tenancy[T]) {
 	}
 	// This context reads the clock, so a process that was paused starts no further batch.
 	ctx, cancel := p.lease.WithContext(p.ctx)
-	pause := r.runPause
+	backoff := r.backoff
 	p.run = &run{cancel, s.Work.Call("Run", func() error {
-		task.Sleep(ctx, pause)
-		if ctx.Err() == nil {
+		if backoff.pause > 0 && s.awaitRetry(ctx, r, backoff.ends) {
+			s.Reopen(r.name, errRunFails)
+		} else if ctx.Err() == nil {
 			s.callRun(ctx, r, p)
 		}
 		return nil
@@ -46,6 +40,11 @@ func (s *Tenants[T]) callRun(ctx context.Context, r *record[T], p *tenancy[T]) {
 	marked := context.WithValue(ctx, runKey{r.name}, ctx.Done())
 	err := task.Guard("Run", func() error { return s.Service.Run(marked, p.value) })
 	cancelled := ctx.Err() != nil
+	if err == nil || cancelled || time.Since(began) >= longestRunPause {
+		s.mu.Lock()
+		r.backoff = runBackoff{}
+		s.mu.Unlock()
+	}
 	if err == nil || cancelled && (errors.Is(err, ctx.Err()) || errors.Is(err, context.Cause(ctx))) {
 		return
 	}
@@ -54,12 +53,10 @@ func (s *Tenants[T]) callRun(ctx context.Context, r *record[T], p *tenancy[T]) {
 		return
 	}
 	s.RunFailed(r.name, err)
-	s.mu.Lock()
-	if time.Since(began) >= longestRunPause {
-		r.runPause = 0
+	s.backOff(r)
+	if s.demand != nil {
+		s.passOn(r) // now, because the tenant may sleep through its pause
 	}
-	r.runPause = min(max(2*r.runPause, firstRunPause), longestRunPause)
-	s.mu.Unlock()
 	s.Reopen(r.name, err) // the tenancy is still p, because its close waits for this call
 }
 

@@ -128,6 +128,7 @@ func (s *Tenants[T]) follow(r *record[T], before lifecycle.Tenant) {
 	s.inPhase[r.Phase]++
 	r.since, r.expires = time.Now(), time.Time{}
 	if r.Phase == lifecycle.Absent {
+		r.backoff = runBackoff{}
 		s.policy.left(r.name)
 		if s.table.HasOrphans() {
 			s.checkOrphans()

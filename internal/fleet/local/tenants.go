@@ -63,6 +63,9 @@ type Config[T any] struct {
 	Clock   *clocks.Clock
 
 	RunFailed func(tenant string, err error)
+	// AnnounceFailing publishes whether Run fails for most of the replica's tenants. It is
+	// called with the lock held.
+	AnnounceFailing func(bool)
 
 	SocketIdle            time.Duration // see fleet.Config
 	Grace, HungAfter      time.Duration // see fleet.Config
@@ -106,6 +109,7 @@ type Tenants[T any] struct {
 	none             record[T]               // what lookup returns for a tenant without a record
 	inPhase          [lifecycle.Phases]int   // entries minus exits, by phase
 	watched          map[*record[T]]struct{} // the records that have a change channel
+	failedRuns       map[string]int          // recent failures of Run, by tenant
 	anyChange        chan struct{}
 	granted          []*record[T] // the next batch to adopt
 	claims           []claim[T]   // the next batch to poll
@@ -125,7 +129,7 @@ func New[T any](cfg Config[T]) *Tenants[T] {
 		Config: cfg, limits: limits, keys: state.Keys(cfg.Fleet), table: state.NewTable(cfg.Fleet),
 		log:     &task.SummaryLog{Group: cfg.Work, Logger: cfg.Logger},
 		backlog: make(chan struct{}, 1), orphans: make(chan struct{}, 1),
-		records: make(map[string]*record[T]), watched: make(map[*record[T]]struct{}),
+		records: make(map[string]*record[T]), watched: make(map[*record[T]]struct{}), failedRuns: make(map[string]int),
 	}
 	awaitLock := func() { s.WithTable(func(*state.Table) {}) }
 	s.crashes = s.newCrashWatch()

@@ -42,7 +42,7 @@ func (p *Planner) situation(table *state.Table, now time.Time) (s situation) {
 	for i, r := range peers {
 		numbers[r] = i
 		versions[r.Version] = true
-		s.Replicas = append(s.Replicas, placement.Replica{Hash: r.Hash, Target: table.Trusts(r, now, p.Quiet) && !r.Full, Vacate: table.Vacates(r)})
+		s.Replicas = append(s.Replicas, placement.Replica{Hash: r.Hash, Target: table.Trusts(r, now, p.Quiet) && !r.Full && !r.Fails(), Vacate: table.Vacates(r)})
 	}
 	if !slices.ContainsFunc(s.Replicas, func(r placement.Replica) bool { return r.Target }) {
 		for i, r := range peers { // better one that may crash than none
@@ -89,6 +89,9 @@ func (p *Planner) situation(table *state.Table, now time.Time) (s situation) {
 				c.Barred = append(c.Barred, number)
 				if len(t.Barred) > 1 {
 					continue // it is the tenant's fault, and who has it may only be trying to open it
+				}
+				if b.Fails() {
+					continue // it is no target, and becomes one again without a penalty
 				}
 				if failures[number]++; failures[number] == sick {
 					s.Replicas[number].Target = false

@@ -119,11 +119,12 @@ func (t *Table) OrphansFor(owner string, now time.Time) (mine []*Tenant) {
 	}
 	slices.SortFunc(list, func(a, b *Tenant) int { return cmp.Compare(a.Name, b.Name) })
 	s.Tenants = make([]placement.Tenant, len(list))
+	failing := avoidsFailing(peers)
 	for i, n := range list {
 		s.Tenants[i] = placement.Tenant{Hash: placement.Hash(n.Name), Weight: weights.of(n), At: -1}
 		avoid := n.Barred
 		if !s.RoundUp {
-			avoid = t.avoided(n, peers)
+			avoid = t.avoided(n, peers, failing)
 		}
 		for _, p := range avoid {
 			if number, ok := numbers[p]; ok {

@@ -66,14 +66,14 @@ func (t *Table) diedWith(p *Peer, tenant string) bool {
 	return slices.ContainsFunc(t.probations[tenant], died) || slices.ContainsFunc(t.trials[tenant], died)
 }
 
-// avoided returns the barred replicas of an orphan, plus those that died with it
-// if that leaves one of the targets.
-func (t *Table) avoided(n *Tenant, targets []*Peer) []*Peer {
-	if len(t.probations[n.Name])+len(t.trials[n.Name]) == 0 {
+// avoided returns the barred replicas of an orphan, plus those that died with it and optionally
+// the failing ones, if that leaves one of the targets.
+func (t *Table) avoided(n *Tenant, targets []*Peer, failing bool) []*Peer {
+	if len(t.probations[n.Name])+len(t.trials[n.Name]) == 0 && !failing {
 		return n.Barred
 	}
 	avoid := slices.DeleteFunc(slices.Clone(targets), func(p *Peer) bool {
-		return !t.diedWith(p, n.Name) && !slices.Contains(n.Barred, p)
+		return !t.diedWith(p, n.Name) && !slices.Contains(n.Barred, p) && !(failing && p.Fails())
 	})
 	if len(avoid) == len(targets) {
 		return n.Barred

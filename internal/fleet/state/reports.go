@@ -211,6 +211,8 @@ func (r Replica) Problem() string {
 		return "not in on-demand mode"
 	case r.Full:
 		return "full"
+	case r.Fails:
+		return "failing in Run"
 	}
 	return ""
 }

@@ -50,6 +50,7 @@ type Replica struct {
 
 	Unreachable bool // its peers cannot connect to it
 	WrongMode   bool // it runs without OnDemand in an on-demand fleet
+	Fails       bool // its Run has recently failed for most of its tenants
 
 	// The remaining fields are set in on-demand fleets only. The counts start
 	// with the replica and are up to 10 s old.
@@ -97,7 +98,7 @@ func (t *Table) Overview() Status {
 		s.Replicas = append(s.Replicas, Replica{
 			Member: p.Member, Owner: p.Owner, Tenants: len(p.Tenants), Plans: p == t.planner, Cordoned: cordoned, Dead: !p.Runs(),
 			Unreachable: t.unreachable[p.Owner], WrongMode: p.Runs() && t.WrongMode(p), MaxOpen: p.MaxOpen, Full: p.Full, Evictions: p.evictions, Refusals: p.refusals,
-			Reports: p.Attrs.Has(AttrReports),
+			Reports: p.Attrs.Has(AttrReports), Fails: p.Fails(),
 		})
 	}
 	for replica := range t.cordons {

@@ -1,0 +1,90 @@
+package local
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"example.com/tenure/internal/fleet/task"
+)
+
+// A tenant whose Run has failed is reopened here, and serves requests during a pause. It moves in
+// that pause if another replica seems to be able to run it. A replica announces when Run fails for
+// most of its tenants, so an outage that all replicas share moves nothing.
+const (
+	// The pause doubles up to longestRunPause, and starts over once a Run has lasted that long.
+	firstRunPause   = time.Second
+	longestRunPause = time.Minute
+	// refugeCheck is how often a pausing tenant checks whether it can move. The first check
+	// comes that late so that the other replicas can announce the same failure.
+	refugeCheck = 2 * time.Second
+	// provenRun is how long after its pause a failure still counts against the replica.
+	provenRun = 15 * time.Second
+	// runBar is how long a replica is barred from a tenant that it has passed on.
+	runBar = 2 * time.Minute
+	// quickMoves is the number of bars from which a tenant moves only after the longest pause.
+	quickMoves = 2
+)
+
+var errRunFails = errors.New("the tenant moves because its Run has failed on this replica")
+
+// A runBackoff delays the next call of Run. It is zero unless the last call on this replica has failed.
+type runBackoff struct {
+	pause time.Duration
+	ends  time.Time
+}
+
+// backOff starts the pause after a failure of Run.
+func (s *Tenants[T]) backOff(r *record[T]) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	pause := min(max(2*r.backoff.pause, firstRunPause), longestRunPause)
+	if s.table.AnyTarget(s.Me) {
+		pause = max(pause, refugeCheck)
+	}
+	r.backoff = runBackoff{pause, time.Now().Add(pause)}
+	s.countFailedRun(r.name, pause+provenRun)
+}
+
+// awaitRetry waits for the end of a pause. It reports whether the tenant has to move instead.
+func (s *Tenants[T]) awaitRetry(ctx context.Context, r *record[T], ends time.Time) (moves bool) {
+	for {
+		task.Sleep(ctx, min(time.Until(ends), refugeCheck))
+		moves = ctx.Err() == nil && s.passOn(r)
+		if moves || ctx.Err() != nil || !time.Now().Before(ends) {
+			return moves
+		}
+	}
+}
+
+// passOn bars this replica from a tenant whose Run has failed, if another one may do better.
+// It reports whether it has done so.
+func (s *Tenants[T]) passOn(r *record[T]) bool {
+	s.mu.Lock()
+	barred := s.table.Tenant(r.name).Barred
+	due := len(barred) < quickMoves || r.backoff.pause == longestRunPause
+	moves := due && s.table.AnyTarget(s.Me, slices.Concat(barred, s.table.Failing())...)
+	if moves {
+		s.countFailedRun(r.name, runBar+provenRun)
+	}
+	s.mu.Unlock()
+	return moves && s.bar(r.name, runBar, nil)
+}
+
+// countFailedRun counts a tenant against this replica for a while. The caller holds the lock.
+func (s *Tenants[T]) countFailedRun(name string, lasts time.Duration) {
+	add := func(n int) {
+		s.failedRuns[name] += n
+		if s.failedRuns[name] == 0 {
+			delete(s.failedRuns, name)
+		}
+		s.AnnounceFailing(2*len(s.failedRuns) > s.openCount())
+	}
+	add(1)
+	time.AfterFunc(lasts, func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		add(-1)
+	})
+}
