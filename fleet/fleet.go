@@ -82,6 +82,9 @@ func Join[T any](ctx context.Context, cfg Config[T]) (*Fleet[T], error) {
 	if demand != nil {
 		f.attrs.Set(state.AttrDemand, strconv.Itoa(demand.MaxOpen))
 	}
+	if cfg.Tenants.fixed != nil {
+		f.attrs.Set(state.AttrList, cfg.Tenants.fixed.Digest)
+	}
 	if cfg.Run != nil {
 		f.announceFailing(false)
 	}
@@ -114,11 +117,11 @@ func Join[T any](ctx context.Context, cfg Config[T]) (*Fleet[T], error) {
 		Metrics: &f.metrics, Opened: f.monitor.opened, RunFailed: f.monitor.runFailed, Logger: cfg.Logger, OpenTimeout: cfg.OpenTimeout, MoveTime: cfg.moveTime(),
 		MaxOpening: cfg.MaxOpening, MaxClosing: cfg.MaxClosing, Demand: demand, MayBeListed: cfg.Tenants.filter(), Elsewhere: refer,
 		Affinity: f.affinity(), Budget: extras.Budget, Grace: cfg.Grace, SocketIdle: cfg.SocketIdle, HungAfter: cfg.HungAfter,
-		AnnounceFailing: f.announceFailing,
+		AnnounceFailing: f.announceFailing, Fixed: cfg.Tenants.fixed,
 	})
 	f.planner = planner.New(planner.Config{
 		Store: cfg.Cluster, Holder: f.holder, Keys: f.keys, WithTable: f.tenants.WithTable, Work: f.work, Logger: cfg.Logger,
-		List: cfg.Tenants.source(), Every: cfg.Tenants.every, Quiet: cfg.Quiet, MoveTime: cfg.moveTime(),
+		List: cfg.Tenants.source(), Every: cfg.Tenants.every, Digest: f.attrs.Get(state.AttrList), Quiet: cfg.Quiet, MoveTime: cfg.moveTime(),
 		Placed: func() { f.setAttr(state.AttrPlaced, "1") },
 	})
 	announced := make(chan error, 1)

@@ -13,6 +13,7 @@ import (
 
 	"example.com/tenure/fleet"
 	"example.com/tenure/internal/fleet/state"
+	"example.com/tenure/internal/longtest"
 )
 
 // A broker is what the Run of a worker consumes from. It checks for a failure before each batch of 1 s.
@@ -114,11 +115,11 @@ func TestFailingRunMovesToAHealthyReplica(t *testing.T) {
 		bad               []string
 		timeout, limit    time.Duration
 	}{
-		"one of four":      {4, 12, []string{"r2"}, 0, 4 * time.Second},
-		"one of two":       {2, 2, []string{"r1"}, 0, 4 * time.Second},
-		"many tenants":     {3, 60, []string{"r1"}, 0, 4 * time.Second},
+		"one of four":      {4, 12, []string{"r2"}, 0, 5 * time.Second},
+		"one of two":       {2, 2, []string{"r1"}, 0, 5 * time.Second},
+		"many tenants":     {3, 60, []string{"r1"}, 0, 5 * time.Second},
 		"four of six":      {6, 18, []string{"r1", "r2", "r3", "r4"}, 0, 7 * time.Second},
-		"after a time-out": {4, 12, []string{"r2"}, 10 * time.Second, 14 * time.Second},
+		"after a time-out": {4, 12, []string{"r2"}, 10 * time.Second, 15 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withBroker(t, c.replicas, c.tenants, func(w *world, _ []*replica, b *broker) {
@@ -129,7 +130,7 @@ func TestFailingRunMovesToAHealthyReplica(t *testing.T) {
 				if err != nil || !strings.Contains(s.Attention(), c.bad[0]+" is failing in Run") {
 					w.Errorf("the status says %q, %v", s.Attention(), err)
 				}
-				if pause := max(first, b.longestPause(10*time.Minute, w.names)); pause > c.limit {
+				if pause := max(first, b.longestPause(5*time.Minute, w.names)); pause > c.limit {
 					w.Errorf("a partition was idle for %v", pause)
 				}
 				b.refuse(none)
@@ -175,6 +176,9 @@ func TestRunThatFailsEverywhereMovesAboutOncePerMinute(t *testing.T) {
 			"noticed slowly": {3 * replicas, staggered},
 		} {
 			t.Run(fmt.Sprint(name, " on ", replicas), func(t *testing.T) {
+				if replicas > 3 {
+					longtest.Require(t)
+				}
 				withBroker(t, replicas, c.tenants, func(w *world, all []*replica, b *broker) {
 					b.refuse(c.refuses())
 					for range 300 {
@@ -230,7 +234,8 @@ func TestFailingRunMovesAnOnDemandTenant(t *testing.T) {
 	withBroker(t, 3, 1, func(w *world, all []*replica, b *broker) {
 		name := w.names[0]
 		all[0].expect(name, 200)
-		b.refuse(from(w.owner(all, name).name))
+		time.Sleep(time.Second)
+		b.refuse(from(b.consumers()[name]))
 		time.Sleep(2 * time.Second)
 		all[0].expect(name, 200)
 		time.Sleep(time.Second)

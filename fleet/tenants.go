@@ -2,9 +2,13 @@ package fleet
 
 import (
 	"context"
+	"crypto/sha256"
+	"encoding/base64"
 	"slices"
+	"strings"
 	"time"
 
+	"example.com/tenure/internal/fleet/local"
 	"example.com/tenure/internal/fleet/planner"
 )
 
@@ -14,29 +18,36 @@ type Tenant struct {
 	Weight int // compared with other tenants; 0 is 1
 }
 
-// Tenants defines which tenants a fleet has. Only the planner reads the list, and it
-// ignores a list without a valid name. A tenant that is missing from two consecutive
-// lists is closed, and its data is kept.
+// Tenants defines which tenants a fleet has. A tenant that is no longer listed is closed,
+// and its data is kept.
 type Tenants struct {
 	every  time.Duration
 	demand *Demand
-	fixed  []string // sorted; nil unless the list is Fixed
+	fixed  *local.FixedList // nil unless the list is Fixed
 	list   func(ctx context.Context) ([]Tenant, error)
 }
 
 // Fixed returns a constant list of tenants with equal weights.
+//
+// A rollout can change the list. While the replicas' lists differ, a tenant runs if any
+// replica lists it, and only on a replica that does.
 func Fixed(names ...string) Tenants {
 	tenants := make([]Tenant, len(names))
 	for i, name := range names {
 		tenants[i].Name = name
 	}
 	t := Poll(time.Hour, func(context.Context) ([]Tenant, error) { return tenants, nil })
-	t.fixed = slices.Sorted(slices.Values(names))
+	sorted := slices.Compact(slices.Sorted(slices.Values(names)))
+	digest := sha256.Sum256([]byte(strings.Join(sorted, "\n")))
+	t.fixed = &local.FixedList{Names: sorted, Digest: base64.RawURLEncoding.EncodeToString(digest[:6])}
 	return t
 }
 
 // Poll returns tenants that list reports once per period. Its context is cancelled after
 // a minute. If a call hangs beyond that, no other starts until it returns.
+//
+// Only the planner calls list, and it ignores a result without a valid name. A tenant is
+// closed once it is missing from two consecutive results.
 func Poll(every time.Duration, list func(ctx context.Context) ([]Tenant, error)) Tenants {
 	return Tenants{every: every, list: list}
 }
@@ -65,6 +76,5 @@ func (t Tenants) mayHave(name string, listPlaced bool) bool {
 	if t.fixed == nil {
 		return !listPlaced
 	}
-	_, found := slices.BinarySearch(t.fixed, name)
-	return found
+	return !t.fixed.Lacks(name)
 }

@@ -63,8 +63,11 @@ func (f Fleet) Plan(owner, tenant, why string) string { return f.Key(Plan, owner
 // Move is held by the replica that is ready to take the tenant over.
 func (f Fleet) Move(tenant string) string { return f.Key(Move, tenant) }
 
-// Bar is held by a replica that cannot open or close the tenant.
+// Bar is held by a replica that cannot open or close the tenant, or whose fixed list lacks it.
 func (f Fleet) Bar(owner, tenant string) string { return f.Key(Bar, owner, tenant) }
+
+// Listed is held by a replica whose fixed list has a tenant that other lists may lack.
+func (f Fleet) Listed(owner, tenant string) string { return f.Key(Listed, owner, tenant) }
 
 // Unserved is held by the planner for a tenant that no replica has served since then.
 func (f Fleet) Unserved(tenant string, since time.Time) string {

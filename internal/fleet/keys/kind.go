@@ -19,6 +19,7 @@ const (
 	Plan        Kind = "plan"
 	Move        Kind = "move"
 	Bar         Kind = "bar"
+	Listed      Kind = "listed"
 	Unserved    Kind = "unserved"
 	Cordon      Kind = "cordon"
 	Retired     Kind = "retired"
@@ -52,6 +53,7 @@ var kinds = map[Kind]traits{
 	Plan:        {reserve: true, message: true},
 	Move:        {reserve: true, message: true},
 	Bar:         {reserve: true, message: true},
+	Listed:      {reserve: true, message: true},
 	Unserved:    {reserve: true, message: true},
 	Cordon:      {reserve: true},
 	Retired:     {reserve: true},

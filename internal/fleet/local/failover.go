@@ -43,7 +43,12 @@ func (s *Tenants[T]) takeOrphans() {
 		s.mu.Lock()
 		s.abortObsolete()
 		s.takeAll(s.table.OrphansFor(s.Me, time.Now()))
+		next := s.Work.TTL / checksPerTTL
+		if s.table.HasOrphans() {
+			next = task.Retry // each replica may have left one to another
+		}
 		s.mu.Unlock()
+		tick.Reset(next)
 		task.Sleep(s.Work.Life, restPerRound*time.Since(start))
 	}
 }
@@ -57,9 +62,11 @@ type claim[T any] struct {
 // takeAll starts to take orphans. The caller holds the lock.
 func (s *Tenants[T]) takeAll(orphans []*state.Tenant) {
 	for _, t := range orphans {
-		if s.present()-s.openCount() < maxQueueing {
+		switch {
+		case s.Fixed.Lacks(t.Name):
+		case s.present()-s.openCount() < maxQueueing:
 			s.signal(t.Name, lifecycle.Orphaned)
-		} else {
+		default:
 			s.signal(t.Name, lifecycle.OrphanedInBulk)
 		}
 	}

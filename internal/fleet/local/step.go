@@ -66,6 +66,9 @@ func (s *Tenants[T]) view(name string, r *record[T]) lifecycle.View {
 	}
 	to, _ := t.Proposed()
 	v.Proposed = s.isMe(to) && s.table.Takes(to)
+	if (v.Proposed || v.Owner == lifecycle.Me) && s.Fixed.Lacks(name) {
+		v.Retired = true // for this replica, whose bar the planner has not seen yet
+	}
 	if v.Owner == lifecycle.Me && (r.tenancy == nil || r.Phase == lifecycle.Stuck) {
 		v.Settled = time.Since(t.Since) > s.Work.TTL/checksPerTTL
 		_, v.Leased = s.Holder.Lookup(s.keys.Tenant(name))

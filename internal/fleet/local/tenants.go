@@ -80,6 +80,7 @@ type Config[T any] struct {
 	Demand *Demand
 	// MayBeListed reports whether the list may have a tenant that is not placed yet.
 	MayBeListed func(tenant string, listPlaced bool) bool
+	Fixed       *FixedList // nil unless that list is fixed
 
 	// Elsewhere returns the error for a request that another replica must serve. It
 	// is called with the lock held.
@@ -151,6 +152,9 @@ func (s *Tenants[T]) Start() {
 	}
 	if s.follower != nil {
 		s.Work.Go(s.follower.run)
+	}
+	if s.Fixed != nil {
+		s.Work.Go(s.publishList)
 	}
 	s.policy.start()
 	s.mu.Lock()

@@ -49,9 +49,7 @@ func (p *Planner) listTenants(ctx context.Context) bool {
 	}
 	p.unread = time.Time{}
 	p.nextList = time.Now().Add(p.Every)
-	if !p.takeIn(ctx, list) {
-		p.nextList = time.Now().Add(min(p.Every, planEvery))
-	}
+	p.takeIn(ctx, list)
 	return true
 }
 
@@ -133,8 +131,8 @@ func (p *Planner) reweigh() {
 	}
 }
 
-// takeIn has the table agree with a list. It is false if that has to be done again soon.
-func (p *Planner) takeIn(ctx context.Context, list []Tenant) bool {
+// takeIn has the table agree with a list.
+func (p *Planner) takeIn(ctx context.Context, list []Tenant) {
 	before, means := p.weights, p.means
 	p.weights, p.means = make(map[string]int64, len(list)), make(map[string]int64, len(list))
 	var invalid []string
@@ -152,24 +150,21 @@ func (p *Planner) takeIn(ctx context.Context, list []Tenant) bool {
 	}
 	p.reweigh()
 	p.heavy, p.expires, p.firstList = findHeavy(p.weights), time.Time{}, cmp.Or(p.firstList, time.Now())
-	return p.syncTenants(ctx, before)
+	p.syncTenants(ctx, before)
 }
 
 // syncTenants puts new tenants into the table, for the next plan to give away, and
-// retires those that two lists in a row lack; before are the weights of the list before. It is
-// false if one that is back is retired still.
-func (p *Planner) syncTenants(ctx context.Context, before map[string]int64) bool {
-	var retired, back []string
+// retires those that two lists in a row lack; before are the weights of the list before.
+func (p *Planner) syncTenants(ctx context.Context, before map[string]int64) {
+	var retired []string
 	missing := make(map[string]int64)
 	p.WithTable(func(table *state.Table) {
 		for name := range p.weights {
-			if table.Tenant(name).Retired {
-				back = append(back, p.Keys.Retired(name))
-			}
+			table.Tenant(name)
 		}
 		for t := range table.All() {
 			name := t.Name
-			if p.weights[name] != 0 || t.Retired || t.Epoch == 0 {
+			if p.listed(t) || t.Retired || t.Epoch == 0 {
 				continue
 			}
 			if p.missing[name] != 0 {
@@ -187,6 +182,29 @@ func (p *Planner) syncTenants(ctx context.Context, before map[string]int64) bool
 		p.Logger.Log(level, "tenants are missing from the list; those missing twice in a row are retired",
 			"missing", len(missing), "retired", len(retired), "listed", len(p.weights))
 	}
+	p.amend(ctx, retired, nil)
+}
+
+// listed reports whether this replica's list has a tenant, or the fixed list of another one.
+func (p *Planner) listed(t *state.Tenant) bool { return p.weights[t.Name] != 0 || t.Announced() }
+
+// dropped reports whether every replica that stays has a fixed list without the tenant. Unlike a
+// polled list, a fixed one needs no second reading.
+func (p *Planner) dropped(t *state.Tenant, peers []*state.Peer) bool {
+	if p.Digest == "" || len(p.weights) == 0 || t.Epoch == 0 || p.listed(t) {
+		return false
+	}
+	return !slices.ContainsFunc(peers, func(r *state.Peer) bool {
+		return !r.Leaving && r.List() != p.Digest && !slices.Contains(t.Barred, r)
+	})
+}
+
+// amend sets the marks of retired tenants, and removes those of tenants that are back. A later
+// list or plan repeats what fails.
+func (p *Planner) amend(ctx context.Context, retired, back []string) {
+	if len(retired)+len(back) == 0 {
+		return
+	}
 	ctx, cancel := context.WithTimeout(ctx, p.Work.TTL) // another one may plan after that
 	defer cancel()
 	if err := keyspace.Mark(ctx, p.Store, string(p.Keys), retired...); err != nil {
@@ -195,11 +213,10 @@ func (p *Planner) syncTenants(ctx context.Context, before map[string]int64) bool
 	if len(back) > 0 {
 		if err := keyspace.Unmark(ctx, p.Store, string(p.Keys), back...); err != nil {
 			p.Logger.Warn("failed to restore retired tenants that are listed again", "error", err)
-			return false
+			return
 		}
 		p.Logger.Info("retired tenants are listed again", "count", len(back))
 	}
-	return true
 }
 
 // weight returns what a tenant counts in a plan.

@@ -32,6 +32,7 @@ type Config struct {
 
 	List     func(context.Context) ([]Tenant, error) // nil if the fleet has no tenant list
 	Every    time.Duration                           // between two calls of List
+	Digest   string                                  // of a fixed list, or ""
 	Quiet    time.Duration                           // see fleet.Config
 	MoveTime time.Duration                           // after which a proposal is withdrawn
 	Placed   func()                                  // called once the first list is placed
@@ -269,5 +270,6 @@ func (p *Planner) plan(ctx context.Context) time.Duration {
 	}
 	p.logged = slices.Collect(maps.Keys(counts))
 	p.assign(ctx, assigned)
+	p.amend(ctx, s.dropped, s.back)
 	return took
 }

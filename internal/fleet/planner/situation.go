@@ -19,6 +19,9 @@ type situation struct {
 	busy  bool     // a replica has a backlog of tenants to open
 	unhad []string // listed tenants that never had an owner
 	sick  []string // replicas that cannot open what others can
+
+	dropped []string // the marks to set, for tenants that no fixed list has any more
+	back    []string // the marks to remove, for retired tenants that are listed again
 }
 
 // record keeps what a situation revealed.
@@ -51,6 +54,7 @@ func (p *Planner) situation(table *state.Table, now time.Time) (s situation) {
 	}
 	failures := make([]int, len(peers)) // to open what others have open
 	has := make([]bool, len(peers))     // or is to get a tenant
+	mixed := table.ListsDiffer(p.Digest)
 	settled := p.settled(table, now)
 	weight := func(t *state.Tenant) int64 { return p.weight(t.Name) }
 	if len(p.weights) == 0 { // the previous planner may be draining right now
@@ -60,11 +64,18 @@ func (p *Planner) situation(table *state.Table, now time.Time) (s situation) {
 		c := placement.Tenant{Weight: weight(t), At: -1}
 		candidate, given := numbers[t.Candidate]
 		switch {
+		case t.Retired && p.listed(t) && now.Sub(t.Restored) >= planEvery: // the table may lag behind the last removal
+			t.Restored = now
+			s.back = append(s.back, p.Keys.Retired(t.Name))
+			continue
 		case t.Retired || table.InQuarantine(t.Name, now):
+			continue
+		case (!t.Served() || t.Owner.Leaving) && p.dropped(t, peers):
+			s.dropped = append(s.dropped, p.Keys.Retired(t.Name))
 			continue
 		case t.Served():
 			c.At, c.Stays = numbers[t.Owner], now.Sub(t.Since) < 2*p.Quiet && !p.start.provisional(t.Since)
-		case table.OnDemand || !t.Free() || t.Epoch == 0 && p.weights[t.Name] == 0:
+		case table.OnDemand || !t.Free() || t.Epoch == 0 && !p.listed(t):
 			continue
 		case given && now.Sub(t.Shared) < state.TakeTime:
 			c.At, c.Moving = candidate, true
@@ -90,8 +101,8 @@ func (p *Planner) situation(table *state.Table, now time.Time) (s situation) {
 				if len(t.Barred) > 1 {
 					continue // it is the tenant's fault, and who has it may only be trying to open it
 				}
-				if b.Fails() {
-					continue // it is no target, and becomes one again without a penalty
+				if b.Fails() || mixed && !slices.Contains(t.Listers, b) {
+					continue // it is no target anyway, or its list lacks the tenant
 				}
 				if failures[number]++; failures[number] == sick {
 					s.Replicas[number].Target = false

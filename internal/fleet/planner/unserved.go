@@ -22,8 +22,8 @@ func (p *Planner) reportUnserved(ctx context.Context) {
 	p.WithTable(func(table *state.Table) {
 		for name, lease := range p.unserved {
 			t := table.Tenant(name)
-			if t.Retired || t.Epoch == 0 && p.weights[name] == 0 || t.Served() && time.Since(t.Since) > planEvery || lease.Err() != nil {
-				if t.Epoch == 0 && p.weights[name] == 0 {
+			if t.Retired || t.Epoch == 0 && !p.listed(t) || t.Served() && time.Since(t.Since) > planEvery || lease.Err() != nil {
+				if t.Epoch == 0 && !p.listed(t) {
 					t.SetLost(time.Time{}) // it may be listed again
 				}
 				delete(p.unserved, name)

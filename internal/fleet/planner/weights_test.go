@@ -37,9 +37,7 @@ func planMinutes(tb testing.TB, minutes, replicas, tenants int, weight func(tena
 		for i := range list {
 			list[i].Weight = weight(i, minute)
 		}
-		if !p.takeIn(tb.Context(), list) {
-			tb.Fatal("the list was not taken in")
-		}
+		p.takeIn(tb.Context(), list)
 		for more := true; more; more = p.evening {
 			s := p.situation(table, now)
 			steps := placement.Plan(s.Situation)

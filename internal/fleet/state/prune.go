@@ -86,6 +86,7 @@ func (n *Tenant) keepPeers() {
 	}
 	keep(n.Taker, n.lister)
 	keep(n.Barred...)
+	keep(n.Listers...)
 	for _, plan := range n.plans {
 		keep(plan.by, plan.to)
 	}

@@ -154,7 +154,7 @@ func (t *Table) Put(r tenure.Record, now time.Time) *Tenant {
 	key := keys.Split(r.Key)
 	kind, rest := key.Kind, key.Rest
 	switch kind {
-	case keys.Cordon, keys.Retired, keys.Bar, keys.Full, keys.Backlog:
+	case keys.Cordon, keys.Retired, keys.Bar, keys.Listed, keys.Full, keys.Backlog:
 		t.Revision++
 	}
 	switch kind {
@@ -224,14 +224,26 @@ func (t *Table) Put(r tenure.Record, now time.Time) *Tenant {
 		owner, name := keys.CutOwner(rest)
 		n, by := t.Tenant(name), t.Peer(owner)
 		u := n.disturb()
-		u.Barred = slices.DeleteFunc(u.Barred, func(p *Peer) bool { return p == by })
-		if r.Held {
-			u.Barred = append(u.Barred, by)
-		}
+		u.Barred = holders(u.Barred, by, r.Held)
 		t.updateOrphan(n, now)
+		return n
+	case keys.Listed:
+		owner, name := keys.CutOwner(rest)
+		n := t.Tenant(name)
+		u := n.disturb()
+		u.Listers = holders(u.Listers, t.Peer(owner), r.Held)
 		return n
 	}
 	return nil
+}
+
+// holders adds a peer to the holders of a kind of key, or removes it.
+func holders(peers []*Peer, by *Peer, held bool) []*Peer {
+	peers = slices.DeleteFunc(peers, func(p *Peer) bool { return p == by })
+	if held {
+		return append(peers, by)
+	}
+	return peers
 }
 
 func note(marks map[string]uint64, name string, r tenure.Record) {

@@ -30,6 +30,8 @@ type unrest struct {
 	Ticket    uint64        // the epoch of what the taker holds
 	plans     []plannedMove // oldest first
 	Barred    []*Peer
+	Listers   []*Peer   // the holders of its listed keys
+	Restored  time.Time // when this replica, as the planner, last began to undo its retirement
 	Over      uint64    // epoch of the newest tenure that this replica has ended, whether it was told of that or not
 	ended     time.Time // when Over was set
 	Candidate *Peer     // to whom it fell when it was shared out last
