@@ -197,7 +197,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} fails {{ $value | humanizePercentage }} of its attempts to forward"
-          todo: "Its log has the cause under 'cannot forward a request'. See docs/guides/service.md."
+          todo: "Its log has the cause under 'cannot forward a request'. See docs/reference/limits.md."
       - alert: TenureFleetFull
         expr: sum by (job, fleet) (rate(tenure_fleet_refusals_total{reason="full"}[5m])) > 0
         for: 1m

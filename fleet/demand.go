@@ -42,8 +42,7 @@ var ErrFull = local.ErrFull
 // when idle. A sleeping tenant without an alarm costs neither the cluster nor the
 // replicas anything, and [Fleet.Delete] deletes a tenant.
 //
-// All replicas of the fleet must use OnDemand, and the lease cluster must be
-// finalized. A fleet cannot leave this mode.
+// All replicas of the fleet must use OnDemand. A fleet cannot leave this mode.
 func OnDemand(d Demand) Tenants {
 	d.Idle, d.MaxOpen = cmp.Or(d.Idle, DefaultIdle), cmp.Or(d.MaxOpen, DefaultMaxOpen)
 	return Tenants{demand: &d}

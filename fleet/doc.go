@@ -18,10 +18,10 @@
 // tenant, [Register] makes one callable from any replica, and [Fleet.Route] supports
 // transports other than HTTP. Package app adds a SQLite database for each tenant.
 //
-// docs/guides/service.md has two complete programs, and docs/guides/service.md describes
-// the behavior of every fleet. Call [Join] yourself only if package service does not fit. The
-// fleet then inherits no setting from its node, not even with package embedded, and the
-// program must follow the sections Forwarding and Graceful shutdown below.
+// docs/guides/service.md has complete programs, and describes the behavior of every fleet.
+// Call [Join] yourself only if package service does not fit. The fleet then inherits no
+// setting from its node, not even with package embedded, and the program must follow the
+// sections Forwarding and Graceful shutdown below.
 //
 // # Guarantees
 //
@@ -75,8 +75,8 @@
 //
 // [Join] fails if the replicas' modes differ, and a fleet cannot switch back.
 //
-//  1. Upgrade the nodes and run 'tenure finalize'. Until then, Join fails with
-//     tenure.ErrNotFinalized.
+//  1. If release 0.1.0 created the cluster, upgrade the nodes and run 'tenure finalize'.
+//     Until then, Join fails with tenure.ErrNotFinalized.
 //  2. Run 'tenure cluster --stop-floor'. New clusters start with the floor stopped.
 //  3. Stop all replicas.
 //  4. Erase any data that was forgotten but is still stored. Make Open reject retired tenants.
@@ -156,9 +156,10 @@
 // Log their errors, which name every tenant that failed to close. Without Drain, other replicas
 // skip Warm, and a tenant that was moving to this replica can be unserved for one TTL.
 //
-// Give the process 60 s, or more if the store needs it. On Kubernetes, a terminating pod
-// receives requests for a few more seconds, so give it a preStop sleep of 5 s. Under systemd,
-// set Restart=always and TimeoutStopSec=60, and KillMode=mixed with package lastwill.
+// Give the process 5 s more than its own shutdown timeout. With the default of package service,
+// that is 35 s. On Kubernetes, a terminating pod receives requests for a few more seconds, so
+// add a preStop sleep of 5 s. Under systemd, set Restart=always and TimeoutStopSec, and
+// KillMode=mixed with package lastwill.
 //
 // # Protocol
 //

@@ -37,10 +37,10 @@ type Status struct {
 // A Problem is a failing tenant, or a fault of whole replicas.
 type Problem struct {
 	// Kind is "store" (Config.Check fails), "placement" (no replica accepts tenants),
-	// "link" (one replica cannot connect to another),
+	// "link" (one replica cannot connect to another), "clock" (a replica's wall clock is wrong),
 	// "open", "hung", "request", "alarm", "migration" or "job". Later versions may add kinds.
 	Kind string `json:"kind"`
-	// Tenant is empty for the first three kinds, and in the entry that stands for the tenants
+	// Tenant is empty for the first four kinds, and in the entry that stands for the tenants
 	// beyond the five of each kind that a replica lists. Every tenant with a failing job is listed.
 	Tenant   string    `json:"tenant,omitempty"`
 	Replicas []string  `json:"replicas,omitempty"`
