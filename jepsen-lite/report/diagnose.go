@@ -140,6 +140,8 @@ func (d *diagnoser) symptom(v check.Violation) diagnosis {
 		out.requests = d.requests(ops[wrong], ops...)
 	}
 	switch {
+	case v.Rule == "W9":
+		out.cause = lateOverwrite
 	case v.Rule == "L1" && d.Terms.Arena == plan.Fleet:
 		out.how = strings.Join(lastErrors(d.History, v.Key, v.To), "; ")
 		out.cause = noRecovery

@@ -46,11 +46,14 @@ func (r request) text() string {
 	if r.Invoke.Kind != history.Work {
 		return r.label
 	}
-	match := []rune(cmp.Or(r.Invoke.Req, r.Invoke.Key))
-	if len(match) > longestMatch {
-		return "…" + string(match[len(match)-longestMatch:])
+	match := cmp.Or(r.Invoke.Req, r.Invoke.Key)
+	if letters := []rune(match); len(letters) > longestMatch {
+		match = "…" + string(letters[len(letters)-longestMatch:])
 	}
-	return string(match)
+	if r.Invoke.F == history.Done {
+		return "end of " + match
+	}
+	return match
 }
 
 func (r request) String() string {

@@ -95,3 +95,33 @@ func TestFaultWithoutTargets(t *testing.T) {
 		}
 	}
 }
+
+func TestLateWriteOfADeadOwnerHasItsCause(t *testing.T) {
+	s := &script{key: "k"}
+	s.write(1100, 2000, "", 0, 7)
+	s.read(3000, "r2", 2)
+	s.read(6000, "r2", 2, 7)
+	s.events = append(s.events, history.Event{
+		Kind: history.Note, F: history.Delivered, Node: "r3", Key: "k", Epoch: 1, Sent: time.Second, Until: 5 * time.Second, T: 8 * time.Second,
+	})
+	if summary, _ := summaryOf(t, s.report(t, nil)); !strings.Contains(summary, "likely: the store accepted a write from an old owner") {
+		t.Error(summary)
+	}
+}
+
+func TestDiagramTellsTheEndOfAJobFromItsStart(t *testing.T) {
+	s := &script{tells: []string{history.TellsWork}, done: true}
+	for i, f := range []string{"", "", history.Done, history.Done} {
+		at := time.Duration(i+1) * time.Second
+		s.events = append(s.events, history.Event{Kind: history.Work, F: f, Node: fmt.Sprint("r", i%2+1), Key: "work", Req: fmt.Sprint(17 + i%2), Sent: at, T: at})
+	}
+	var page strings.Builder
+	if err := s.report(t, nil).HTML(&page); err != nil {
+		t.Fatal(err)
+	}
+	for _, label := range []string{"17", "18", "end of 17", "end of 18"} {
+		if !strings.Contains(page.String(), `dx="6">`+label+"</text>") {
+			t.Errorf("no box has the label %q", label)
+		}
+	}
+}

@@ -20,6 +20,7 @@ type script struct {
 	key    string
 	model  string
 	once   bool
+	done   bool
 	tells  []string
 	events []history.Event
 }
@@ -46,7 +47,7 @@ func (s *script) read(at time.Duration, owner string, epoch uint64, values ...ui
 
 func (s *script) report(t *testing.T, coverage map[string]int) *report.Report {
 	t.Helper()
-	terms := &history.Terms{Arena: "fleet", TTL: time.Second, Replay: "again", Coverage: coverage, Model: s.model, Once: s.once, Tells: s.tells}
+	terms := &history.Terms{Arena: "fleet", TTL: time.Second, Replay: "again", Coverage: coverage, Model: s.model, Once: s.once, Done: s.done, Tells: s.tells}
 	terms.Started = time.Date(2026, 1, 2, 3, 4, 0, 0, time.UTC)
 	var text strings.Builder
 	for _, e := range append(append([]history.Event{{Kind: history.Run, Terms: terms}}, s.events...), history.Event{T: time.Minute, Kind: history.End}) {
