@@ -135,7 +135,7 @@ type acquisition struct {
 	claimed  bool           // it counts among the holder's acquires of the key
 	epoch    uint64         // of a tenure that is there but no lease yet, or 0
 	held     error          // the last answer, if it was that somebody else has the key
-	permit   *permit.Permit // under which the last request was sent, if the key needs one
+	permit   *permit.Permit // under which the last request was sent, if the key was known to need one
 	attempts attempts
 	result   *Acquired
 }
@@ -228,6 +228,7 @@ func (h *Holder) ask(ctx context.Context, acquisitions []*acquisition, n int) {
 	if len(acquisitions) == 0 {
 		return
 	}
+	h.permits.link.Open(h.incarnation())
 	current, err := h.permits.current(acquisitions[0].options)
 	if err != nil {
 		for _, a := range acquisitions {

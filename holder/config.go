@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"example.com/tenure"
+	"example.com/tenure/internal/permit"
 )
 
 // DefaultTTL is the TTL of a holder whose [Config] names none.
@@ -24,6 +25,9 @@ type Config struct {
 	// Store replicates the tenures: an embedded node, or a client that
 	// client.Dial returned. The holder never closes it, and has to be closed
 	// before it.
+	//
+	// It may be a wrapper, as for metrics or tracing. If the requests reach the client
+	// of a replica with automatic recovery, the gates need that replica's permits.
 	Store tenure.Store
 
 	// Replica names the service replica, in a way that means something to
@@ -35,8 +39,9 @@ type Config struct {
 
 	// TTL is asked for in every acquire and renewal: whole milliseconds from
 	// tenure.MinTTL to the largest that the cluster allows. A longer one
-	// survives longer outages of the store, and makes others wait longer after
-	// a crash. 0 is DefaultTTL.
+	// survives longer outages of the lease cluster, and makes others wait longer
+	// after a crash. It does not extend the time for which a replica with automatic
+	// recovery works without its data store. 0 is DefaultTTL.
 	TTL time.Duration
 
 	// Margin is how long before the store would admit somebody else the holder
@@ -67,7 +72,7 @@ type Config struct {
 
 // incarnationBytes is the length of the random part of an owner: 16 base32
 // digits, 80 bits.
-const incarnationBytes = 16
+const incarnationBytes = permit.IncarnationBytes
 
 // MaxReplicaBytes is the greatest length of a [Config]'s Replica: with a slash
 // and the incarnation it makes an owner.

@@ -10,6 +10,9 @@
 //	err = lease.Release(ctx)                    // a waiting owner has the key at once
 //	err = h.Close(ctx)                          // releases all that is left
 //
+// In this package, "the store" is that [tenure.Store]: the lease cluster, reached
+// through a node or a client. It is not the database that has a service's data.
+//
 // # What it guarantees
 //
 // While a gate is open, no other owner is granted the key. Each grant opens it

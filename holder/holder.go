@@ -88,7 +88,6 @@ func start(cfg Config, dialer dialer) (*Holder, error) {
 		returns:   returns{pending: make(map[string][]tenure.Ending)},
 		doubtful:  make(map[string]uint64),
 		collected: make(map[tenure.Ending]bool),
-		permits:   permits{source: route.PermitsOf(cfg.Store)},
 	}
 	if err := owners.Begin(h.owner, cfg.Margin); err != nil {
 		h.log.Warn("cannot record the owner; after a crash its leases must expire", "owner", h.owner, "error", err)
@@ -108,6 +107,9 @@ func start(cfg Config, dialer dialer) (*Holder, error) {
 // Owner returns the owner of all tenures of this holder: the replica, a slash
 // and a random incarnation.
 func (h *Holder) Owner() string { return h.owner }
+
+// incarnation returns the random part of the owner.
+func (h *Holder) incarnation() string { return h.owner[len(h.owner)-incarnationBytes:] }
 
 // Lookup returns the live handle on a key, if there is one: one whose Done is
 // not closed. Its gate may be closed.
@@ -172,6 +174,7 @@ func (h *Holder) Close(ctx context.Context) error {
 	if first {
 		h.closing.err = h.finishClose(ctx, leases)
 		owners.Close(h.owner)
+		h.permits.link.Close(h.incarnation())
 		close(h.closing.done)
 		return h.closing.err
 	}

@@ -1,6 +1,7 @@
 package holder
 
 import (
+	"cmp"
 	"errors"
 	"math"
 	"sync/atomic"
@@ -16,7 +17,7 @@ var errNoPermit = errors.New(permit.Expired)
 // A gate then closes at the earlier of its grant's fence and the end of its cluster's permit.
 // Renewals depend only on the fence, so a lease outlasts an outage of the data store.
 type permits struct {
-	source *permit.Source // nil if gates need no permit
+	link permit.Link
 
 	// These are guarded by the holder's lock.
 	newest  *heldPermit
@@ -51,25 +52,22 @@ func (p *heldPermit) refresh(now time.Duration) bool {
 }
 
 // current returns the permit under which a key with these options can be acquired now. It
-// returns nil and no error if the key needs none.
+// returns nil and no error if the key needs none, and before the holder's first request.
 func (p *permits) current(options Option) (*permit.Permit, error) {
-	if p.source == nil || options&permit.Exempt != 0 {
+	if options&permit.Exempt != 0 {
 		return nil, nil
 	}
-	return p.source.Current()
+	return p.link.Current()
 }
 
 // permitFor returns the permit for an acquisition's grant. It fails if the permit under which the
 // request was sent has ended, or if another cluster may have responded. It is called with the lock held.
 func (h *Holder) permitFor(a *acquisition) (*heldPermit, error) {
-	if a.permit == nil {
-		return nil, nil
-	}
 	current, err := h.permits.current(a.options)
-	if err != nil {
+	if current == nil {
 		return nil, err
 	}
-	if current != a.permit {
+	if current != cmp.Or(a.permit, h.permits.link.First()) {
 		return nil, &tenure.UnavailableError{Reason: "the cluster was replaced during the request"}
 	}
 	if h.permits.newest == nil || h.permits.newest.permit != current {

@@ -20,6 +20,19 @@ type permitted struct {
 	source *permit.Source
 }
 
+// An admittingStore stands for the client of a replica with automatic recovery.
+type admittingStore struct {
+	tenure.Store
+	source *permit.Source
+}
+
+func (s admittingStore) Acquire(ctx context.Context, req tenure.AcquireRequest) []tenure.Result {
+	if err := s.source.Admit(req.Owner); err != nil {
+		return []tenure.Result{{Err: err}}
+	}
+	return s.Store.Acquire(ctx, req)
+}
+
 func withPermits(t *testing.T, test func(p permitted)) {
 	synctest.Test(t, func(t *testing.T) {
 		source := permit.NewSource(tenure.MonotonicClock())
@@ -27,7 +40,7 @@ func withPermits(t *testing.T, test func(p permitted)) {
 		time.Sleep(time.Hour) // the holder's clock has another origin
 		store, h := startStarvable(t, Config{})
 		h.mu.Lock()
-		h.permits.source = source
+		h.store = admittingStore{store, source}
 		h.mu.Unlock()
 		test(permitted{t, h, store, source})
 	})
@@ -169,5 +182,48 @@ func TestGrantDuringASwitchIsRepeated(t *testing.T) {
 			p.Error("the holder has used the grant that it requested before the switch")
 		}
 		p.closesIn(l, 21*time.Second-time.Since(began))
+	})
+}
+
+// The holder learns of its permits only during its first request.
+func TestFirstGrantDuringASwitchIsRepeated(t *testing.T) {
+	withPermits(t, func(p permitted) {
+		p.grant("a", time.Hour)
+		p.grant("b", time.Hour)
+		p.store.Acquire(p.Context(), tenure.AcquireRequest{Owner: "other/1", Asks: []tenure.Ask{{Key: "key", RequestID: "r", TTL: time.Second}}})
+		time.AfterFunc(time.Second/2, func() { p.source.Switch("b", func() {}) })
+		began := time.Now()
+		if _, err := p.AcquireWait(p.Context(), "key"); err != nil {
+			p.Fatal(err)
+		}
+		if time.Since(began) <= time.Second+time.Millisecond {
+			p.Error("the holder has used the grant that it requested before the switch")
+		}
+	})
+}
+
+func TestFirstAcquireIsNotRepeated(t *testing.T) {
+	withPermits(t, func(p permitted) {
+		p.grant("a", time.Hour)
+		began := time.Now()
+		p.hold("key")
+		if took := time.Since(began); took != 0 {
+			p.Errorf("it took %v", took)
+		}
+	})
+}
+
+// Another replica of the same cluster may acquire a key for the holder to adopt.
+func TestHolderUsesOneClusterWithPermits(t *testing.T) {
+	withPermits(t, func(p permitted) {
+		p.grant("a", time.Hour)
+		p.hold("key")
+		for cluster, admitted := range map[string]bool{"a": true, "b": false} {
+			other := permit.NewSource(tenure.MonotonicClock())
+			other.Switch(cluster, func() {})
+			if err := other.Admit(p.Owner()); (err == nil) != admitted {
+				p.Errorf("a client of cluster %s says: %v", cluster, err)
+			}
+		}
 	})
 }

@@ -92,6 +92,16 @@ func (s *Source) Current() (*Permit, error) {
 	return current, nil
 }
 
+// cluster returns the client's cluster, or "".
+func (s *Source) cluster() string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.current == nil {
+		return ""
+	}
+	return s.current.cluster
+}
+
 // Expired says why a replica without a permit opens no gate.
 const Expired = "the store has not recently confirmed this replica's cluster, which automatic recovery requires"
 

@@ -80,7 +80,16 @@ func (p *Pool) CopyChanged() {
 	}
 }
 
-// PermitsOf returns the permits that a store's leases need, or nil.
+// admit makes the gates of the holder with this owner depend on the client's permits, if it has any.
+func (v Store) admit(owner string) error {
+	if source := PermitsOf(v); source != nil {
+		return source.Admit(owner)
+	}
+	return nil
+}
+
+// PermitsOf returns the permits of a replica's client, or nil. It does not see through wrappers,
+// so no gate may depend on it: see [permit.Link].
 func PermitsOf(store tenure.Store) *permit.Source {
 	client, ok := store.(interface{ pool() *Pool })
 	if !ok || client.pool() == nil {

@@ -12,6 +12,9 @@ import (
 
 // Renew implements [tenure.Store].
 func (v Store) Renew(ctx context.Context, req tenure.RenewRequest) []tenure.Result {
+	if err := v.admit(req.Owner); err != nil { // a holder that adopts a tenure begins with a renewal
+		return slices.Repeat([]tenure.Result{{Err: err}}, len(req.Renewals))
+	}
 	b := renewalBatch(req)
 	defer b.recycle(ctx)
 	return v.router.route(ctx, b)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -20,6 +21,9 @@ type Store struct{ router *Router }
 
 // Acquire implements [tenure.Store].
 func (v Store) Acquire(ctx context.Context, req tenure.AcquireRequest) []tenure.Result {
+	if err := v.admit(req.Owner); err != nil {
+		return slices.Repeat([]tenure.Result{{Err: err}}, len(req.Asks))
+	}
 	commands, waits := fsm.Acquires(req)
 	return v.router.route(ctx, Batch{commands, waits})
 }
