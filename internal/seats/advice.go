@@ -46,6 +46,9 @@ func (a *advisor) noLeader() string {
 			return err.Error()
 		}
 	}
+	if clusters := a.peers.candidates(found); known.ClusterID == "" && len(clusters) > 1 {
+		return fmt.Sprintf("the seeds lead to %s under the name %q, so this replica joins none: %s", describeClusters(clusters), a.cfg.Name, separateEnvironments)
+	}
 	if _, problem := a.store.status(); problem != "" {
 		return problem
 	}
@@ -84,7 +87,7 @@ func (a *advisor) rival() string {
 	if addr == "" {
 		return ""
 	}
-	return fmt.Sprintf("another cluster runs under the name %q at %s, so keys can have two owners; stop the replicas of one, and empty their directories", a.cfg.Name, addr)
+	return fmt.Sprintf("another cluster runs under the name %q at %s, so keys can have two owners: %s", a.cfg.Name, addr, separateEnvironments)
 }
 
 // command returns a command line that works on this replica's host. A node's certificate has every right.

@@ -90,8 +90,8 @@ func Open(ctx context.Context, cfg Config) (*Keeper, error) {
 func assemble(cfg Config) (k *Keeper, err error) {
 	k = &Keeper{cfg: &cfg, log: logqueue.New(cfg.Node.Logger), life: newLifetime()}
 	k.view = view.New(view.Config{Name: cfg.Name, Abandoned: cfg.Node.AbandonedRestore, Recorded: cfg.recorded()})
-	k.peers = newSurveyor(k.cfg, k.view)
 	k.store = &recordStore{cfg: k.cfg, log: k.log, view: k.view, permits: permit.NewSource(holder.BootClock())}
+	k.peers = newSurveyor(k.cfg, k.view, k.store)
 	k.local = &localNode{
 		cfg: k.cfg, log: k.log, life: k.life, view: k.view, peers: k.peers, store: k.store,
 		keeper: k, dir: directory(cfg.Node.Dir), turn: make(chan struct{}, 1),

@@ -69,7 +69,7 @@ func (r record) disputes(fleet, own string) bool {
 // asReplica lets a recovery's plan use the record like the knowledge of one more spare. That spare
 // holds no lease, so it is no reason to wait.
 func (r record) asReplica() httpapi.Status {
-	return httpapi.Status{Seats: &httpapi.Seats{Lineage: r.Lineage, Permits: true}}
+	return httpapi.Status{Addr: "the store", Seats: &httpapi.Seats{Lineage: r.Lineage, Permits: true}}
 }
 
 // challenged returns the record with one more round.

@@ -130,6 +130,7 @@ func (r *recoverer) recover(ctx context.Context, req httpapi.RecoverRequest, m m
 		own := r.local.status()
 		found.replicas = append(slices.Clip(found.replicas), own, basis.asReplica())
 		m.self = own.Incarnation
+		m.recorded = basis.ClusterID
 		plan, err = planRecovery(req, found, m)
 		if err != nil {
 			return err

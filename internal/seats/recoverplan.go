@@ -24,6 +24,7 @@ type mandate struct {
 	challenged record // whose rounds have passed
 	overdue    bool   // no other replica has recovered in time, so one of them may be sick
 	self       string // the incarnation of this replica's node
+	recorded   string // the cluster that the store names, also for an operator
 }
 
 func (m mandate) automatic() bool { return !m.challenged.absent() }
@@ -80,9 +81,8 @@ func planRecovery(req httpapi.RecoverRequest, found survey, m mandate) (p recove
 	if m.automatic() {
 		found.replicas = slices.Concat(found.replicas, found.late)
 	}
-	if i := slices.IndexFunc(found.replicas, hasLeader); i >= 0 {
-		s := found.replicas[i]
-		return p, refuse("replica %s has heard from a leader of cluster %s in the last %v, so nothing was changed", s.ID, s.Seats.ClusterID, staleAfter)
+	if err := m.checkLeaders(req.OldCluster, found.replicas); err != nil {
+		return p, err
 	}
 	p.old, err = lostCluster(req.OldCluster, found.replicas)
 	if err != nil {
@@ -141,19 +141,13 @@ func planRecovery(req httpapi.RecoverRequest, found survey, m mandate) (p recove
 
 // lostCluster returns the newest cluster that the replicas know, or the one that the operator states.
 func lostCluster(stated string, replicas []httpapi.Status) (httpapi.Lineage, error) {
-	newest := make(map[string]httpapi.Lineage)
-	for _, s := range replicas {
-		superseded := slices.ContainsFunc(replicas, func(other httpapi.Status) bool { return slices.Contains(other.Seats.Predecessors, s.Seats.ClusterID) })
-		if knowsCluster(s) && !superseded {
-			newest[s.Seats.ClusterID] = s.Seats.Lineage
-		}
-	}
+	newest := newestClusters(replicas)
 	ids := slices.Sorted(maps.Keys(newest))
 	switch {
 	case slices.Contains(ids, stated):
-		return newest[stated], nil
+		return newest[stated].Seats.Lineage, nil
 	case len(ids) == 1 && (stated == "" || stated == UnknownCluster):
-		return newest[ids[0]], nil
+		return newest[ids[0]].Seats.Lineage, nil
 	case len(ids) > 0:
 		return httpapi.Lineage{}, refuse("--old-cluster must be the cluster that the replicas know: %s", strings.Join(ids, " or "))
 	case stated == "":

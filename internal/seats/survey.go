@@ -66,20 +66,21 @@ func isOutage(lookupErr error) bool {
 type surveyor struct {
 	cfg     *Config
 	view    *view.View
+	store   *recordStore
 	web     *http.Client
 	sampled atomic.Uint32 // the position of the last sample of the seeds
 	last    atomic.Pointer[survey]
 	recent  responses
 }
 
-func newSurveyor(cfg *Config, known *view.View) *surveyor {
-	p := &surveyor{cfg: cfg, view: known, web: NewHTTPClient(cfg.Node)}
+func newSurveyor(cfg *Config, known *view.View, store *recordStore) *surveyor {
+	p := &surveyor{cfg: cfg, view: known, store: store, web: NewHTTPClient(cfg.Node)}
 	p.sampled.Store(rand.Uint32())
 	return p
 }
 
-// survey asks the known voters and a sample of the seeds' addresses. It learns from
-// each response as it arrives.
+// survey asks the known voters and a sample of the seeds' addresses. It learns from each response
+// as it arrives. Before a replica chooses its first cluster, the survey includes all seeds.
 func (p *surveyor) survey(ctx context.Context, sample int) survey {
 	return p.surveyWithin(ctx, sample, statusTimeout)
 }
@@ -125,6 +126,9 @@ func (p *surveyor) surveyWithin(ctx context.Context, sample int, timeout time.Du
 					p.recent.add(addr, s)
 					found.clocks.add(s.Addr, v.date)
 					ask(s.Seats.Voters)
+					if followsLeader(s) && p.undecided() {
+						ask(found.seeds)
+					}
 				}
 			})
 		}
@@ -134,15 +138,21 @@ func (p *surveyor) surveyWithin(ctx context.Context, sample int, timeout time.Du
 	mu.Unlock()
 	seeds, err := p.resolve(ctx)
 	mu.Lock()
+	found.seeds = seeds
 	ask(p.nextSample(seeds, sample))
 	mu.Unlock()
 	asking.Wait()
 	found.lookupErr = err
-	found.seeds = seeds
+	if p.undecided() && ctx.Err() == nil {
+		p.chooseFirst(found)
+	}
 	p.recent.prune()
 	p.last.Store(&found)
 	return found
 }
+
+// undecided reports whether the replica has yet to choose its first cluster.
+func (p *surveyor) undecided() bool { return p.view.Lineage().ClusterID == "" }
 
 func (p *surveyor) lastSurvey() survey {
 	if found := p.last.Load(); found != nil {
@@ -161,6 +171,7 @@ func (p *surveyor) nextSample(seeds []string, size int) []string {
 }
 
 // learnFrom returns the status at an address. The view learns from it, and may change its cluster.
+// One response gives a replica its first cluster only if the store records that cluster.
 func (p *surveyor) learnFrom(ctx context.Context, addr string, v *visit) (httpapi.Status, error) {
 	ctx, cancel := context.WithTimeout(ctx, v.timeout)
 	defer cancel()
@@ -174,7 +185,9 @@ func (p *surveyor) learnFrom(ctx context.Context, addr string, v *visit) (httpap
 	if p.view.HasOtherStore(s) {
 		return httpapi.Status{}, errOtherStore
 	}
-	p.view.Learn(s)
+	if recorded := p.store.watched().record; !p.undecided() || !recorded.absent() && s.ClusterID == recorded.ClusterID {
+		p.view.Learn(s)
+	}
 	return s, nil
 }
 
@@ -224,8 +237,8 @@ func (p *surveyor) checkRival(cluster string, predecessors []string) error {
 		case s.ClusterID == cluster:
 			return nil
 		default:
-			rival = fmt.Errorf("%s belongs to cluster %s, but cluster %s runs under the name %q at %s: only one may run, so empty the directory to join that one",
-				p.cfg.Node.Dir, cluster, s.ClusterID, p.cfg.Name, s.Addr)
+			rival = fmt.Errorf("%s belongs to cluster %s, but cluster %s runs under the name %q at %s: only one may run; %s",
+				p.cfg.Node.Dir, cluster, s.ClusterID, p.cfg.Name, s.Addr, separateEnvironments)
 		}
 	}
 	return rival

@@ -89,8 +89,8 @@ func (v *View) Adopt(own httpapi.Status) {
 	v.known.Members = []string{own.Addr}
 }
 
-// Learn reads a replica's status. A replica adopts the first working cluster with its name,
-// and leaves that only for one that was recovered from it. With automatic recovery, only the
+// Learn reads a replica's status. A replica adopts the first working cluster with its name that it is
+// given, and leaves that only for one that was recovered from it. With automatic recovery, only the
 // store's record can show that.
 func (v *View) Learn(s httpapi.Status) {
 	v.mu.Lock()

@@ -1,0 +1,91 @@
+package seats
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"example.com/tenure/internal/httpapi"
+)
+
+// separateEnvironments is the advice for two clusters with one name. A replica cannot know which of
+// them is its environment's, so it never advises deleting data.
+const separateEnvironments = "if one belongs to another environment, keep all data directories, take its address out of the seeds, and give each environment its own name or CA; " +
+	"otherwise stop the replicas of one cluster permanently"
+
+// newestClusters returns the clusters that the replicas know and that no known cluster has replaced.
+// It has one replica for each ID.
+func newestClusters(replicas []httpapi.Status) map[string]httpapi.Status {
+	newest := make(map[string]httpapi.Status)
+	for _, s := range replicas {
+		superseded := slices.ContainsFunc(replicas, func(other httpapi.Status) bool { return slices.Contains(other.Seats.Predecessors, s.Seats.ClusterID) })
+		if knowsCluster(s) && !superseded {
+			newest[s.Seats.ClusterID] = s
+		}
+	}
+	return newest
+}
+
+// describeClusters names each cluster of [newestClusters], and where it was found.
+func describeClusters(clusters map[string]httpapi.Status) string {
+	var parts []string
+	for _, id := range slices.Sorted(maps.Keys(clusters)) {
+		parts = append(parts, fmt.Sprintf("cluster %s at %s", id, clusters[id].Addr))
+	}
+	return strings.Join(parts, " and ")
+}
+
+// related reports whether two clusters are the same, or share a part of their past.
+func related(a, b httpapi.Lineage) bool {
+	past := append([]string{a.ClusterID}, a.Predecessors...)
+	return slices.Contains(past, b.ClusterID) || slices.ContainsFunc(b.Predecessors, func(id string) bool { return slices.Contains(past, id) })
+}
+
+// isStranger reports whether a recovery of the stated cluster may take a replica for another
+// environment's. An unrelated cluster may also be a second one of this environment. Only the operator
+// can exclude that, by naming the lost cluster, or a different store that records the other one.
+func (m mandate) isStranger(s httpapi.Status, stated string, replicas []httpapi.Status) bool {
+	unrelated := slices.ContainsFunc(replicas, func(lost httpapi.Status) bool {
+		return knowsCluster(lost) && lost.Seats.ClusterID == stated && !related(lost.Seats.Lineage, s.Seats.Lineage)
+	})
+	hasOwnStore := s.Seats.Recorded == s.Seats.ClusterID
+	return knowsCluster(s) && unrelated && s.Seats.ClusterID != m.recorded && (hasOwnStore || !m.automatic())
+}
+
+// checkLeaders refuses a recovery while a cluster has a leader, unless that cluster is a stranger.
+// A stranger's own replica recovers nothing.
+func (m mandate) checkLeaders(stated string, replicas []httpapi.Status) error {
+	i := slices.IndexFunc(replicas, func(s httpapi.Status) bool {
+		if m.isStranger(s, stated, replicas) {
+			return m.self != "" && s.Incarnation == m.self
+		}
+		return hasLeader(s)
+	})
+	if i < 0 {
+		return nil
+	}
+	if clusters := newestClusters(replicas); len(clusters) > 1 {
+		return refuse("found %s, so nothing was changed: if this environment's cluster is lost, and the other belongs to another environment, "+
+			"run the command on a replica of the lost one, with its ID in --old-cluster", describeClusters(clusters))
+	}
+	return refuse("replica %s has heard from a leader of cluster %s in the last %v, so nothing was changed", replicas[i].ID, replicas[i].Seats.ClusterID, staleAfter)
+}
+
+// candidates returns the clusters in a survey that a replica without one could join.
+func (p *surveyor) candidates(found survey) map[string]httpapi.Status {
+	return newestClusters(slices.DeleteFunc(slices.Concat(found.replicas, found.late), func(s httpapi.Status) bool {
+		return s.Seats.ClusterID == p.cfg.Node.AbandonedRestore
+	}))
+}
+
+// chooseFirst gives a replica its first cluster if a whole survey has found only one. A seed can
+// list an address that another environment has received since.
+func (p *surveyor) chooseFirst(found survey) {
+	clusters := p.candidates(found)
+	for _, s := range found.replicas {
+		if _, ok := clusters[s.Seats.ClusterID]; ok && len(clusters) == 1 {
+			p.view.Learn(s)
+		}
+	}
+}
