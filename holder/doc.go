@@ -34,7 +34,8 @@
 // lease that was resumed and not used for a TTL (but for a [Presence]), one whose renewals are
 // answered too late to be of use, one that was to be forgotten and was neither
 // forgotten nor released within a TTL, and what an acquire of unknown outcome
-// may have left behind.
+// may have left behind. With automatic recovery, it also releases its leases about
+// 40 s after its replica has lost the data store, if another replica still has it.
 //
 // All leases of a holder are renewed by one goroutine in batches: ten thousand
 // leases need some fifty calls to the store a TTL.

@@ -136,6 +136,8 @@ func (l *Lease) unserved(now time.Duration) string {
 		return ""
 	case l.spent >= 2:
 		return "the last two renewals completed after their fence: the store responds too slowly for this TTL"
+	case l.permit != nil && l.permit.permit.Forfeited():
+		return "this replica cannot read the record of the cluster in its data store, and another replica can"
 	case l.forgottenUntil != 0 && now >= l.forgottenUntil:
 		return "it was to be forgotten, and neither a forget nor a release followed within a TTL"
 	case l.untriedUntil != 0 && now >= l.untriedUntil:

@@ -15,7 +15,8 @@ var errNoPermit = errors.New(permit.Expired)
 
 // permits limits the gates of a holder whose store belongs to a replica with automatic recovery.
 // A gate then closes at the earlier of its grant's fence and the end of its cluster's permit.
-// Renewals depend only on the fence, so a lease outlasts an outage of the data store.
+// Renewals depend only on the fence, so a lease outlasts an outage of the data store, unless
+// that outage is only this replica's: see [permit.Permit.Forfeited].
 type permits struct {
 	link permit.Link
 

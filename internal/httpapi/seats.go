@@ -58,6 +58,8 @@ type Seats struct {
 	Recorded    string `json:"recorded_cluster,omitempty"` // the cluster that the store named last
 	// Permits reports that the replica's gates close unless the store has recently named its cluster.
 	Permits bool `json:"permits,omitempty"`
+	// Permitted reports that the store has done so. Release 0.8.0 does not report it.
+	Permitted bool `json:"permitted,omitempty"`
 }
 
 // A Lineage is what a recovery must know of the cluster that it replaces.

@@ -6,6 +6,7 @@ package permit
 import (
 	"maps"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"example.com/tenure"
@@ -23,6 +24,8 @@ type Source struct {
 	until   map[string]Instant // by cluster
 	current *Permit
 	stopped bool
+
+	forfeited atomic.Bool
 }
 
 // An Instant is a time on both of a source's clocks. A permit ends when either reaches its end: only
@@ -73,6 +76,9 @@ func (s *Source) Stop() {
 	s.stopped = true
 }
 
+// SetForfeited says whether another replica has had a permit for a while, and this one has not.
+func (s *Source) SetForfeited(forfeited bool) { s.forfeited.Store(forfeited) }
+
 // Current returns the permit of the client's cluster. It returns a [*tenure.UnavailableError]
 // if that permit has no time left.
 func (s *Source) Current() (*Permit, error) {
@@ -117,4 +123,13 @@ func (p *Permit) Remaining() (time.Duration, Instant) {
 	until := p.source.until[p.cluster]
 	p.source.mu.Unlock()
 	return until.remainingAt(p.source.Now()), until
+}
+
+// Forfeited reports whether the permit has ended, and its leases must be left to other replicas.
+func (p *Permit) Forfeited() bool {
+	if !p.source.forfeited.Load() {
+		return false
+	}
+	remaining, _ := p.Remaining()
+	return remaining == 0
 }

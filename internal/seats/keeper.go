@@ -133,6 +133,8 @@ func (k *Keeper) startLoops() {
 		k.life.start(read.run)
 		autoRecovery := &autoRecoveryLoop{cfg: k.cfg, log: k.log, life: k.life, view: k.view, peers: k.peers, store: k.store, local: k.local, conn: k.conn, recovery: k.recovery}
 		k.life.repeat(autoRecovery.step)
+		forfeit := &forfeitLoop{peers: k.peers, store: k.store, conn: k.conn}
+		k.life.repeat(forfeit.step)
 	}
 }
 

@@ -53,6 +53,20 @@ func (s *recordStore) disputed() bool {
 	return s.watched().record.disputes(s.cfg.Name, s.view.Lineage().ClusterID)
 }
 
+func (s *recordStore) permitted() bool {
+	_, err := s.permits.Current()
+	return err == nil
+}
+
+// checkPermit returns the failure of the store that has left the replica without a permit, or nil.
+// A challenge also ends permits, but the store works meanwhile.
+func (s *recordStore) checkPermit() error {
+	if s.permitted() {
+		return nil
+	}
+	return s.watched().failure
+}
+
 // status returns the recorded cluster, and what automatic recovery waits for.
 func (s *recordStore) status() (recorded, problem string) {
 	s.mu.Lock()

@@ -102,6 +102,7 @@ func (k *Keeper) Seats() *httpapi.Seats {
 	s.Operating = known.Operating
 	recorded, problem := k.store.status()
 	s.Recorded = recorded
+	s.Permitted = k.store.permitted()
 	if connected {
 		s.Problem = cmp.Or(s.Problem, problem)
 	}
