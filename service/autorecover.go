@@ -12,7 +12,6 @@ import (
 	"example.com/tenure/durable"
 	"example.com/tenure/internal/clusterrecord"
 	"example.com/tenure/internal/fleet/state"
-	"example.com/tenure/internal/route"
 	"example.com/tenure/internal/seats"
 )
 
@@ -59,18 +58,16 @@ func (r *Replica) allUsePermits(ctx context.Context, cluster *client.Client) (bo
 	return !slices.ContainsFunc(members, func(p *state.Peer) bool { return !p.Attrs.Has(state.AttrPermits) }), err
 }
 
-// withPermitCheck makes a fleet's Ping fail while the replica has no permit. The record has its own
-// connections, so the store may otherwise seem reachable to a replica that can open no gate.
+// withPermitCheck makes a fleet's Ping fail once the store has cost the replica its permit. The record has
+// its own connections, so the store may otherwise seem reachable to a replica that can open no gate.
 func (r *Replica) withPermitCheck(ping func(context.Context) error) func(context.Context) error {
-	permits := route.PermitsOf(r.cluster)
-	if permits == nil {
+	if !r.options.AutoRecover {
 		return ping
 	}
 	return func(ctx context.Context) error {
 		if err := ping(ctx); err != nil {
 			return err
 		}
-		_, err := permits.Current()
-		return err
+		return r.seats.CheckPermit()
 	}
 }

@@ -61,8 +61,8 @@ func TestAutoRecoverNeedsNoInitAndAllowsLocalReads(t *testing.T) {
 	ping := r.withPermitCheck(func(context.Context) error { return nil })
 	must(t, ping(t.Context()))
 	route.PermitsOf(r.cluster).Stop()
-	if ping(t.Context()) == nil {
-		t.Error("a replica without a permit reports that it reaches the store")
+	if err := ping(t.Context()); err != nil {
+		t.Errorf("a replica without a permit blames a store that works: %v", err)
 	}
 }
 

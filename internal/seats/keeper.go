@@ -179,6 +179,9 @@ func (k *Keeper) Recover(ctx context.Context, req httpapi.RecoverRequest) (httpa
 // then not be used on that store. Call it once the cluster has confirmed the store's identity.
 func (k *Keeper) CheckRecord(ctx context.Context) error { return k.store.check(ctx) }
 
+// CheckPermit fails while a failure of the store keeps the replica's gates closed.
+func (k *Keeper) CheckPermit() error { return k.store.checkPermit() }
+
 // HandOver starts to pass the replica's vote to a spare, and does not wait. The replica
 // takes no seat afterwards.
 func (k *Keeper) HandOver() { k.life.leave() }

@@ -225,8 +225,11 @@ func (r *recoverer) lead(ctx context.Context, plan recoveryPlan, own httpapi.Sta
 		return result, err
 	}
 	survivor, _ := plan.survivor()
-	r.log.Warn("recovered the cluster; it grants nothing until the old leases have expired",
-		"cluster", restored.ClusterID, "old_cluster", plan.old.ClusterID, "records", restored.Backup.Keys, "wait", restored.Window)
+	message := "recovered the cluster"
+	if restored.Window > 0 {
+		message += "; it grants nothing until the old leases have expired"
+	}
+	r.log.Warn(message, "cluster", restored.ClusterID, "old_cluster", plan.old.ClusterID, "records", restored.Backup.Keys, "wait", restored.Window)
 	return httpapi.RecoverResponse{
 		ClusterID: restored.ClusterID, Survivor: survivor.ID, Records: restored.Backup.Keys, EpochBase: restored.EpochBase, WaitMillis: restored.Window.Milliseconds(),
 	}, nil
