@@ -84,7 +84,8 @@ func (l *autoRecoveryLoop) observe(watch recordWatch) recordSituation {
 	now.bound = l.store.bound.Load()
 	now.leaving = l.life.checkRunning() != nil
 	now.defended = r.ClusterID == l.last.record.ClusterID && watch.defences > l.last.defences
-	now.stray = watch.defences > 0 && !(known.Reached && known.ClusterID == r.ClusterID)
+	now.unreached = watch.defences > 0 && !(known.Reached && known.ClusterID == r.ClusterID)
+	now.stray = now.unreached && watch.defended.Sub(watch.clusterSince) > longestStop
 	now.scanned = !r.absent() && r.Nonce == l.scanned
 
 	if now.connected != l.connected {
@@ -237,7 +238,7 @@ func (l *autoRecoveryLoop) describe(now recordSituation) string {
 		return ""
 	case r.Fleet != now.fleet:
 		return errOtherFleet(r).Error()
-	case !now.connected && now.stray:
+	case !now.connected && now.unreached:
 		return fmt.Sprintf("cluster %s has responded through the store, but this replica has never reached it: check the seeds and the network; automatic recovery replaces it in %v, unless it responds again",
 			r.ClusterID, now.remaining().Round(time.Second))
 	case !now.connected:

@@ -322,6 +322,7 @@ func TestStrayReplicaOutlastsAnOutageOfTheFleet(t *testing.T) {
 		stray := l.launch(cfg)
 		time.Sleep(10 * time.Second)
 		l.refused(stray.Ready(), "this replica has never reached it")
+		time.Sleep(longestStop)
 		l.cutFromStore(voter)
 		time.Sleep(2 * time.Minute)
 		l.cutFromStore()

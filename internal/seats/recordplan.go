@@ -22,6 +22,9 @@ const (
 	headStart = 2 * time.Second
 	// strayPatience is the last round of a replica that may have the wrong seeds.
 	strayPatience = 3 * time.Minute
+	// longestStop is for how long a cluster that removes challenges may still be one that is ending.
+	// Replicas can leave their seed's name before they get SIGTERM, and those of 0.8.0 respond until they exit.
+	longestStop = 20 * time.Second
 	// epochSlack is how far the record's epoch may lag. That is well within a recovery's margin.
 	epochSlack = 1 << 16
 	// maxRecorded limits the record's predecessors.
@@ -99,7 +102,8 @@ type recordSituation struct {
 	rewritten bool          // the record has changed since connected has
 	faltered  bool          // the store has failed since this record was written
 	defended  bool          // the recorded cluster has removed a challenge since the previous step
-	stray     bool          // it has done so at some time, but the replica has never reached it
+	unreached bool          // it has done so at some time, but the replica has never reached it
+	stray     bool          // it has done so even after longestStop
 	scanned   bool          // the replica has read the store's epochs during this round
 
 	fleet     string
@@ -127,6 +131,8 @@ const (
 func (c recordSituation) next() recordAction {
 	ours := c.record.Fleet == c.fleet
 	switch {
+	case c.defending() && c.leaving && c.record.Challenge > 0: // the challenger may be this replica's replacement
+		return await
 	case c.defending():
 		return c.defend()
 	case c.connected && !c.bound:
@@ -185,6 +191,8 @@ func (c recordSituation) patience() time.Duration {
 	round := c.record.round()
 	switch {
 	case c.record.Challenge == 0 && (c.connected || !c.rewritten): // otherwise the cluster has just responded or started
+		return challengeAfter
+	case c.record.Challenge == 0 && c.unreached && !c.stray: // the cluster may be about to end
 		return challengeAfter
 	case c.record.Challenge < challengeRounds || c.faltered || c.connected:
 		return round

@@ -21,6 +21,7 @@ type recordWatch struct {
 
 	clusterSince time.Time // when the replica first saw the recorded cluster
 	defences     int       // how often it has seen that cluster remove a challenge
+	defended     time.Time // when it last saw that
 }
 
 // saw returns the watch after a read or a write.
@@ -32,6 +33,7 @@ func (w recordWatch) saw(r record, began, ended time.Time) recordWatch {
 		w.defences = 0
 	case r.Challenge < w.record.Challenge:
 		w.defences++
+		w.defended = ended
 	}
 	switch {
 	case first || !bytes.Equal(r.stored, w.record.stored):
