@@ -27,6 +27,10 @@ const (
 	mediumTimeout = 6 * time.Second // of a large call, unless the backend is slow
 	longTimeout   = 30 * time.Second
 
+	// recordTimeout is for the first read of the head that records the lease cluster. Its reader
+	// retries in parallel, and cannot afford to lose a connection that is only slow.
+	recordTimeout = 15 * time.Second
+
 	// A backend is slow for slowPeriod after an attempt has taken mediumTimeout. Cutting off
 	// every large transfer would waste its bandwidth.
 	slowPeriod = time.Minute
@@ -133,7 +137,11 @@ func firstTimeout(small bool) time.Duration {
 func putTimeout(data []byte) time.Duration { return firstTimeout(len(data) <= contract.SmallBytes) }
 
 func (b *retryingBackend) Head(ctx context.Context, id string) (data []byte, version string, err error) {
-	err = b.retry(ctx, opHead, shortTimeout, func(ctx context.Context) (err error) {
+	timeout := shortTimeout
+	if id == sweepID {
+		timeout = recordTimeout
+	}
+	err = b.retry(ctx, opHead, timeout, func(ctx context.Context) (err error) {
 		data, version, err = b.inner.Head(ctx, id)
 		return err
 	})

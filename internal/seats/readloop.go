@@ -11,18 +11,23 @@ const (
 	urgentReads = time.Second
 	// slowReadTimeout is about half of the default permit. Slower reads cannot keep a gate open.
 	slowReadTimeout = 13 * time.Second
+	// quickReadTimeout ends a read before the PostgreSQL backend suspects, and tests, its idle connections.
+	quickReadTimeout = 1500 * time.Millisecond
 )
 
-// A readLoop reads the record, and so extends the replica's permit. It gives up on each read
-// quickly, because a connection that hung during an outage may recover much later than a new one.
-// A store that is only slow gets a second read with more time, in parallel.
+// A readLoop reads the record, and so extends the replica's permit. It waits long for each read,
+// because a cancelled one loses its connection, and a slow or full server may give it no other. A
+// connection that hung during an outage may recover much later than a new one, so quick reads run in
+// parallel with a read that takes more than twice as long as the previous one.
 type readLoop struct {
 	life  *lifetime
 	store *recordStore
 	conn  *connection
 
-	began   time.Time
-	patient atomic.Bool // the read with more time is running
+	began        time.Time
+	waitingSince time.Time
+	waiting      atomic.Bool  // the patient read is running
+	usual        atomic.Int64 // the duration of the previous one, or 0 if it has failed
 }
 
 func (l *readLoop) run(ctx context.Context) {
@@ -41,18 +46,32 @@ func (l *readLoop) step(ctx context.Context) {
 		return
 	}
 	l.began = time.Now()
-	_, err := l.store.readWithin(ctx, readInterval)
-	if err != nil || !l.store.watched().since.Before(l.began) { // the record has changed
-		l.life.rhythm.stir()
-	}
-	if err == nil || l.patient.Swap(true) {
+	if l.waiting.Swap(true) {
+		if l.began.Sub(l.waitingSince) >= 2*time.Duration(l.usual.Load()) {
+			_ = l.read(ctx, quickReadTimeout) // the waiting read reports a failure
+		}
 		return
 	}
-	l.life.start(func(ctx context.Context) {
-		defer l.patient.Store(false)
-		began := time.Now()
-		if _, err := l.store.readWithin(ctx, slowReadTimeout); err != nil && ctx.Err() == nil {
-			l.store.noteFailure(began, err)
-		}
-	})
+	l.waitingSince = l.began
+	l.life.start(l.readPatiently)
+}
+
+func (l *readLoop) readPatiently(ctx context.Context) {
+	defer l.waiting.Store(false)
+	began := time.Now()
+	err := l.read(ctx, slowReadTimeout)
+	l.usual.Store(int64(time.Since(began)))
+	if err != nil && ctx.Err() == nil {
+		l.usual.Store(0)
+		l.store.noteFailure(began, err)
+	}
+}
+
+func (l *readLoop) read(ctx context.Context, timeout time.Duration) error {
+	began := time.Now()
+	_, err := l.store.readWithin(ctx, timeout)
+	if err != nil || !l.store.watched().since.Before(began) { // the record has changed
+		l.life.rhythm.stir()
+	}
+	return err
 }
