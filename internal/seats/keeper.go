@@ -37,7 +37,7 @@ const (
 	// HandOverTimeout limits the wait for a successor, from the start of the shutdown.
 	HandOverTimeout = 20 * time.Second
 	// lastAfter is how long a stopping voter waits before it checks whether all replicas stop.
-	lastAfter = 2 * time.Second
+	lastAfter = time.Second
 )
 
 // A Keeper runs one replica's node. It assembles the parts, each of which uses only those above
@@ -188,7 +188,7 @@ func (k *Keeper) HandOver() { k.life.leave() }
 
 // Close hands the vote over and stops the node. Release the replica's leases first.
 func (k *Keeper) Close() error {
-	ctx, cancel := context.WithTimeout(k.life.ctx, max(HandOverTimeout-k.life.leavingFor(), 2*lastAfter))
+	ctx, cancel := context.WithTimeout(k.life.ctx, max(HandOverTimeout-k.life.leavingFor(), 4*lastAfter))
 	defer cancel()
 	err := k.AwaitHandOver(ctx)
 	return errors.Join(err, k.shutDown())
@@ -210,7 +210,7 @@ func (k *Keeper) AwaitHandOver(ctx context.Context) error {
 			checkAt = time.Now().Add(lastAfter)
 		case time.Now().Before(checkAt):
 		case k.othersRun(ctx):
-			checkAt = time.Now().Add(searchInterval)
+			checkAt = time.Now().Add(tick)
 		default:
 			k.log.Warn("no replica can take this vote, so the node remains a member; keep its directory", "dir", string(k.local.dir))
 			return nil
