@@ -140,26 +140,26 @@ func (t *attempt) crash(ctx context.Context) error {
 			t.followKeys()
 		}
 	}
-	if t.canDeliverLate() {
-		return t.deliverLate(ctx)
-	}
-	if err := t.killVictim(ctx); err != nil {
+	heldAt := t.rec.now()
+	held, err := t.holdForDelivery(ctx)
+	if err != nil {
 		return err
 	}
-	if !t.traits.epochs {
-		return t.takeOver(ctx, t.workload.stalled(ctx, t), t.limit)
-	}
-	return t.takeOver(ctx, t.keys, t.limit) // a crashed owner's lease may be released immediately
-}
-
-func (t *attempt) killVictim(ctx context.Context) error {
 	if err := t.slowElections(ctx); err != nil {
 		return err
 	}
 	t.noteEpochs()
-	_, err := t.inject(ctx, plan.Fault{Kind: plan.KillHolder, Targets: []string{t.victim.Name}})
+	if _, err := t.inject(ctx, plan.Fault{Kind: plan.KillHolder, Targets: []string{t.victim.Name}}); err != nil {
+		return err
+	}
 	t.stopStreams()
-	return err
+	switch {
+	case held:
+		return t.deliverLate(ctx, heldAt)
+	case !t.traits.epochs:
+		return t.takeOver(ctx, t.workload.stalled(ctx, t), t.limit)
+	}
+	return t.takeOver(ctx, t.keys, t.limit) // a crashed owner's lease may be released immediately
 }
 
 // followKeys aims at the likely owner of the keys that have moved since [attempt.noteEpochs].
@@ -242,13 +242,13 @@ func (t *attempt) takeOverSome(ctx context.Context, keys []string) ([]string, er
 		t.held.err = inapplicable("the keys moved only after the connections with the held writes were closed, as is right if a lock and its writes share a session")
 	}
 	if len(t.held.keys) > 0 && !slices.ContainsFunc(t.held.keys, func(key string) bool { return !slices.Contains(left, key) }) {
-		t.held.err = inapplicable("the keys of the held writes did not leave the paused owner, which may hold their locks in the store")
+		t.held.err = inapplicable("the keys of the held writes did not leave the old owner, which may hold their locks in the store")
 	}
 	err := t.noteTakeovers(done)
 	if len(left) > 0 && err != nil {
 		return nil, t.unserved(left[0], t.victim, t.limit)
 	} else if len(left) > 0 {
-		t.rec.write(history.Event{Kind: history.Note, F: history.NotAchieved, Key: left[0], Msg: t.scenario + ": some keys did not leave the paused owner, which may hold their locks in the store"})
+		t.rec.write(history.Event{Kind: history.Note, F: history.NotAchieved, Key: left[0], Msg: t.scenario + ": some keys did not leave the old owner, which may hold their locks in the store"})
 	}
 	return slices.Sorted(maps.Keys(done)), err
 }

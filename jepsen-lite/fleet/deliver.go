@@ -4,8 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
+	"time"
 
 	"example.com/tenure/jepsen-lite/history"
 	"example.com/tenure/jepsen-lite/plan"
@@ -14,39 +14,49 @@ import (
 // This file has the part of the scenario crash that delivers a dead owner's writes late. In late-write,
 // the old owner lives, and may rightly store such a write again under a later epoch.
 
-// canDeliverLate reports whether the step is due. If it does not apply, it records why.
-func (t *attempt) canDeliverLate() bool {
+// holdForDelivery holds the victim's writes in a relay if the step is due, and reports whether it has.
+// If the step does not apply, it records why.
+func (t *attempt) holdForDelivery(ctx context.Context) (held bool, err error) {
+	holds := &t.aimer.holds
 	switch {
 	case !t.traits.epochs || !t.traits.lists || t.aimer.steps[plan.Crash].happened: // other notes cover the first two
-		return false
+		return false, nil
 	case t.cfg.Model != history.ModelSet:
-		t.aimer.steps.add(plan.Crash, inapplicable("that needs the model set"))
-	case !t.aimer.holds.succeeded[inRelay]:
-		t.aimer.steps.add(plan.Crash, inapplicable("that needs a store behind --relay or Config.Relays, in whose relay "+plan.LateWrite+" has held a write"))
+		t.held.err = inapplicable("that needs the model set")
+	case !t.traits.readEpochs:
+		t.held.err = inapplicable("that needs the epoch in the responses to reads")
+	case holds.unrelayed:
+		t.held.err = inapplicable("that needs a store behind --relay or Config.Relays")
+	case holds.unsuited != nil && !holds.succeeded[inRelay] && !t.mayElect(): // an election can have misled late-write
+		t.held.err = holds.unsuited
 	default:
-		return true
+		t.held, err = t.holdAtOwner(ctx, true)
 	}
-	return false
+	if t.held.err != nil {
+		t.aimer.steps.add(plan.Crash, t.held.err)
+	}
+	return t.held.err == nil, err
 }
 
-// deliverLate kills an owner whose writes wait in a relay, lets its successors serve the keys, and
-// delivers the writes. The successors then restart, so that they read the store again. The victim
+// mayElect reports whether the replicas can form a cluster, whose election delays a takeover.
+func (t *attempt) mayElect() bool { return t.cfg.Ports > 1 }
+
+// deliverLate lets the successors of a killed owner serve the keys, and
+// delivers its held writes. The successors then restart, so that they read the store again. The victim
 // stays down until that read, because it might replay the writes from its own disk.
-func (t *attempt) deliverLate(ctx context.Context) (err error) {
-	heldAt := t.rec.now()
-	t.held, err = t.holdAtOwner(ctx, true)
-	if err != nil {
-		return err
+func (t *attempt) deliverLate(ctx context.Context, heldAt time.Duration) error {
+	keys := t.keys
+	if t.held.certain && t.aimer.holds.succeeded[inRelay] { // these keys will move, so they are worth the full wait
+		keys = slices.Compact(slices.Sorted(slices.Values(t.held.keys)))
 	}
-	if err := t.killVictim(ctx); err != nil {
-		return err
-	}
-	moved, err := t.takeOverSome(ctx, t.keys)
+	moved, err := t.takeOverSome(ctx, keys)
 	if err != nil {
 		return err
 	}
 	served, _ := persistAll(ctx, t.workload.read, moved, t.others, t.ttl, t.limit)
-	maps.DeleteFunc(served, func(key string, s success) bool { return !t.changedOwner(key, s.Ack) })
+	if t.held.err != nil && t.aimer.holds.succeeded[inRelay] {
+		t.held.err = errors.New("the takeover was too slow") // late-write has shown that held writes do not block it
+	}
 	if t.held.err != nil {
 		t.aimer.steps.add(plan.Crash, t.held.err)
 		return nil
@@ -60,11 +70,12 @@ func (t *attempt) deliverLate(ctx context.Context) (err error) {
 		return err
 	}
 	defer t.fleet.waiting("the restarted replicas to serve the keys of "+t.victim.Name, t.limit)()
-	reopened, _ := persistAll(ctx, t.workload.read, slices.Collect(maps.Keys(served)), t.others, t.ttl, t.limit)
+	reopened, _ := persistAll(ctx, t.workload.read, t.keys, t.others, t.ttl, t.limit)
 	missed := fmt.Errorf("no key with a held write of %s was read both before and after the other replicas restarted", t.victim.Name)
-	for _, key := range slices.Sorted(maps.Keys(reopened)) {
-		t.rec.write(history.Event{Kind: history.Note, F: history.Delivered, Node: t.victim.Name, Key: key, Epoch: t.before[key], Sent: heldAt, Until: deliveredAt})
-		if !t.held.certain || slices.Contains(t.held.keys, key) {
+	for _, key := range moved {
+		wasHeld := !t.held.certain || slices.Contains(t.held.keys, key)
+		if wasHeld && served[key].Epoch > t.before[key] && reopened[key].Epoch > t.before[key] {
+			t.rec.write(history.Event{Kind: history.Note, F: history.Delivered, Node: t.victim.Name, Key: key, Epoch: t.before[key], Sent: heldAt, Until: deliveredAt})
 			missed = nil
 		}
 	}

@@ -195,9 +195,13 @@ func (t *attempt) holdInRelay(ctx context.Context, w way, forwarders []Replica) 
 		return h, err
 	}
 	var tr *trap
-	if t.scenario == plan.Overlap { // which needs a held write for as many keys as possible
+	switch t.scenario {
+	case plan.Overlap: // which needs a held write for as many keys as possible
 		tr = t.trapWrites(requests)
-	} else {
+	case plan.Crash:
+		writers.awaitSteady(ctx, t.ttl) // after its reset, the owner may first have to reconnect and reopen the keys
+		tr = t.trapCommits(requests)
+	default:
 		tr = t.trapFromWrite(requests)
 	}
 	tr.closeWithin(ctx, t.recognitionTime())
@@ -255,8 +259,11 @@ func (t *attempt) expireSessions(ctx context.Context) (stop func() (dropped bool
 	var dropped bool
 	wait := background(ctx, func(ctx context.Context) {
 		for i, spare := range [][]string{t.held.conns, nil} {
-			servers := t.servers()
-			if len(servers) == 0 || !t.may(plan.Reset) || !nemesis.Sleep(ctx, t.ttl*3/2) {
+			servers, wait := t.servers(), t.ttl*3/2
+			if i > 0 && t.scenario == plan.Crash && t.mayElect() {
+				wait += 2 * electionTime
+			}
+			if len(servers) == 0 || !t.may(plan.Reset) || !nemesis.Sleep(ctx, wait) {
 				return
 			}
 			id := t.record(plan.Reset, links([]string{t.victim.Name}, servers))

@@ -21,8 +21,7 @@ type requests struct {
 	values    *counter
 	scheduled workLog
 
-	lists, epochs, exclusive bool // see [traits]
-	readEpochs               bool // responses to reads report the epoch
+	lists, epochs, readEpochs, exclusive bool // see [traits]
 
 	quarantineEnds time.Time // when a first quarantine from before the last heal is over
 }
@@ -38,7 +37,7 @@ func (q *requests) keys() []string              { return q.cfg.Keys }
 func (q *requests) keyIn(message []byte) string { return q.values.keyIn(message) }
 
 func (q *requests) traits() traits {
-	return traits{lists: q.lists, epochs: q.epochs, owners: q.rec.owner() != "", exclusive: q.exclusive, listens: true, paced: true}
+	return traits{lists: q.lists, epochs: q.epochs, readEpochs: q.readEpochs, owners: q.rec.owner() != "", exclusive: q.exclusive, listens: true, paced: true}
 }
 
 func (q *requests) study(ctx context.Context) error {

@@ -38,13 +38,17 @@ func (t *attempt) newTrap() *trap {
 	return tr
 }
 
-// intercept calls see for each message on the links, until the trap is released. The key is that
-// of a write whose value is in the message, or "".
-func (t *attempt) intercept(tr *trap, links []string, see func(conn, key string)) {
+// watch calls see for each message on the links, until the trap is released.
+func (t *attempt) watch(tr *trap, links []string, see func(conn string, data []byte)) {
 	for _, link := range links {
 		from, to, _ := plan.Ends(link)
-		tr.stops = append(tr.stops, t.target.tap(from, to, func(conn string, data []byte) { see(conn, t.workload.keyIn(data)) }))
+		tr.stops = append(tr.stops, t.target.tap(from, to, see))
 	}
+}
+
+// intercept is watch with the key of a write whose value is in the message, or "".
+func (t *attempt) intercept(tr *trap, links []string, see func(conn, key string)) {
+	t.watch(tr, links, func(conn string, data []byte) { see(conn, t.workload.keyIn(data)) })
 }
 
 // setTrap sets a trap that only its caller closes.
@@ -89,6 +93,45 @@ func (t *attempt) trapWrites(links []string) *trap {
 	tr := t.newTrap()
 	t.intercept(tr, links, func(conn, key string) {
 		if key != "" || tr.isClosed() {
+			tr.hold(conn, key)
+		}
+	})
+	return tr
+}
+
+// trapCommits sets a trap for writes that must complete without their sender. In a transaction, only
+// the last message does that. So it holds one connection at the first message after a write's value,
+// the next at the value, and the third at the second message after it. A further value is always held.
+func (t *attempt) trapCommits(links []string) *trap {
+	type write struct {
+		message []byte // the one with the value
+		passes  int    // the messages that may still pass
+	}
+	var mu sync.Mutex
+	writes := make(map[string]*write) // by connection
+	// inspect returns the key of the unacknowledged write that a message belongs to.
+	inspect := func(conn string, data []byte) (key string, holds bool) {
+		mu.Lock()
+		defer mu.Unlock()
+		w := writes[conn]
+		key = t.workload.keyIn(data)
+		switch {
+		case key != "" && w != nil:
+			return key, true
+		case key != "":
+			w = &write{slices.Clone(data), []int{1, 0, 2}[len(writes)%3]}
+			writes[conn] = w
+		case w == nil:
+			return "", false
+		default:
+			key = t.workload.keyIn(w.message)
+		}
+		w.passes--
+		return key, key != "" && w.passes < 0
+	}
+	tr := t.newTrap()
+	t.watch(tr, links, func(conn string, data []byte) {
+		if key, holds := inspect(conn, data); holds || tr.isClosed() {
 			tr.hold(conn, key)
 		}
 	})

@@ -1,9 +1,13 @@
 package fleet
 
 import (
+	"fmt"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+
+	"example.com/tenure/jepsen-lite/plan"
 )
 
 // A write can pass at any moment while a trap is being set. Here one starts after each new
@@ -48,6 +52,36 @@ func TestWriteThatClosesATrapIsHeld(t *testing.T) {
 			defer tr.release()
 			if !tr.isClosed() || acknowledged.Load() > 0 || (applied.Load() > 0) != c.applied {
 				t.Errorf("a trap for %s: closed is %t; of %d writes, %d were applied and %d acknowledged", name, tr.isClosed(), seen, applied.Load(), acknowledged.Load())
+			}
+		})
+	}
+}
+
+func TestTrapHoldsTheCommitOfSomeWrite(t *testing.T) {
+	for steps, want := range map[string]string{
+		"4711 4711":                "[4711 4711 4711]",
+		"begin 4711 commit begin":  "[commit 4711 begin]",
+		"begin 4711 update commit": "[update 4711 commit]",
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			a, service := testArena(Config{}, r1)
+			service.values.track("k", 4711)
+			try := testAttempt(a, plan.Crash, 0, 0)
+			var see func(string, []byte)
+			try.target.tap = func(_, _ string, f func(string, []byte)) func() { see = f; return func() {} }
+			defer try.trapCommits([]string{"r1>db"}).release()
+			held := make([]string, 3)
+			for conn := range held {
+				go func() {
+					for _, held[conn] = range strings.Fields(steps) {
+						see(fmt.Sprint(conn), []byte(held[conn]))
+					}
+					held[conn] = "nothing"
+				}()
+				synctest.Wait()
+			}
+			if got := fmt.Sprint(held); got != want {
+				t.Errorf("%s: held %s, want %s", steps, got, want)
 			}
 		})
 	}

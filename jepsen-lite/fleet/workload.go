@@ -65,12 +65,13 @@ type traffic interface {
 
 // traits say what a [workload] shows of the program.
 type traits struct {
-	lists     bool // it can be read
-	epochs    bool // its responses report the epoch
-	owners    bool // they also name the owner
-	exclusive bool // only a key's owner serves it, or responses name the owner
-	listens   bool // a replica that runs can be expected to listen
-	paced     bool // its scenarios take about the time that the plan estimates
+	lists      bool // it can be read
+	epochs     bool // its responses report the epoch
+	readEpochs bool // those to reads do too
+	owners     bool // they also name the owner
+	exclusive  bool // only a key's owner serves it, or responses name the owner
+	listens    bool // a replica that runs can be expected to listen
+	paced      bool // its scenarios take about the time that the plan estimates
 }
 
 // scripts has the scenarios as they run unless a workload has its own form.
