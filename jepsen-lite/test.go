@@ -111,7 +111,7 @@ type Config struct {
 	// both is the job's ID. Jobs on different replicas must not overlap, and need print nothing in between.
 	Done *regexp.Regexp
 
-	// FaultCommand is a fault of your own, such as a restart of the lock server. The run calls it three
+	// FaultCommand is a fault of your own, such as a restart of the lock server. The run calls it at least three
 	// times, with a likely owner. An error, or a call that takes longer than Start, makes the verdict unknown.
 	FaultCommand func(ctx context.Context, r Replica) error
 

@@ -58,7 +58,7 @@ flags of run with a COMMAND:
   --power-loss     kills remove unsynced data from {dir}, and kills of all replicas also from {shared};
                    needs Linux, and --out on a file system such as ext4
   --fault-command TEXT    shell command that is a fault of your own, such as a restart of the lock server;
-                   it runs three times, and must succeed within --start-timeout
+                   it runs three times or more, and must succeed within --start-timeout
   --kill TEXT      shell command that kills a replica instead of a signal, such as 'docker kill {name}';
                    COMMAND may then exit once it has started the replica
   --stop TEXT      shell command that stops a replica gracefully and waits, such as 'docker stop -t -1 {name}'

@@ -10,9 +10,12 @@ import (
 	"example.com/tenure/jepsen-lite/history"
 )
 
-// Overlaps below [history.ShortestOverlap] can be late lines. They count only if at least so many
-// jobs have one, and at least one in overlappingShare.
-const fewestOverlaps, overlappingShare = 10, 3
+// Overlaps below [history.ShortestOverlap] can be late lines. They count only if they are frequent.
+const (
+	briefestOverlap  = 10 * time.Millisecond // a job may print its end just after it has released its lock
+	fewestOverlaps   = 10
+	overlappingShare = 5 // one in so many jobs that are long enough to show an overlap
+)
 
 // A job is the lines at its start and its end. It certainly ran from start.T to end.Sent.
 type job struct{ start, end *history.Event }
@@ -62,11 +65,14 @@ func (f *Finding) overlappingJobs(h *history.History, lines []*history.Event) {
 	}
 	var proof [2]job
 	var longest time.Duration
-	overlaps := 0
+	overlaps, visible := 0, 0
 	latest := make(map[string]job) // by replica: the job that ends last, of those that have started
 	for _, j := range jobs {
 		rival, length := longestOverlap(h, j, latest)
-		if length > 0 {
+		if j.end.Sent-j.start.T >= briefestOverlap {
+			visible++
+		}
+		if length >= briefestOverlap {
 			overlaps++
 		}
 		if length > longest && longest < history.ShortestOverlap {
@@ -76,7 +82,7 @@ func (f *Finding) overlappingJobs(h *history.History, lines []*history.Event) {
 			latest[j.start.Node] = j
 		}
 	}
-	if longest < history.ShortestOverlap && (overlaps < fewestOverlaps || overlaps*overlappingShare < len(jobs)) {
+	if longest < history.ShortestOverlap && (overlaps < fewestOverlaps || overlaps*overlappingShare < visible) {
 		return
 	}
 	a, b := proof[0], proof[1]

@@ -65,8 +65,9 @@ func TestJobs(t *testing.T) {
 		want string
 	}{
 		"turns":                       {func(l *workLog) { l.turns(0, 0) }, "valid"},
-		"some late ends":              {func(l *workLog) { l.turns(12, 50) }, "valid"},
+		"some late ends":              {func(l *workLog) { l.turns(9, 50) }, "valid"},
 		"short overlaps of most jobs": {func(l *workLog) { l.turns(30, 50) }, "K4"},
+		"ends just after the release": {func(l *workLog) { l.turns(40, 15) }, "valid"},
 		"one long overlap":            {func(l *workLog) { l.turns(1, 250) }, "K4"},
 		"two jobs on one replica":     {func(l *workLog) { l.job("r1", 100, 3000); l.job("r1", 200, 3000) }, "valid"},
 		"a job without an end":        {func(l *workLog) { l.line("r3", "work", "aborted", 50); l.turns(0, 0) }, "valid"},

@@ -48,7 +48,7 @@ const PowerLoss = "power-loss"
 // fault, which is never injected at a random moment.
 const Command = "command"
 
-// commandRounds is how often a plan has [Command]. Its effect depends on where it falls between two renewals.
+// commandRounds is how often a plan has [Command] at least. Its effect depends on where it falls between two renewals.
 const commandRounds = 3
 
 // IsDeployment reports whether a scenario is one of [Rollout], [Upgrade], [Rollback] and [Scale].
@@ -115,6 +115,10 @@ func (d *drawing) aim() {
 	var commands []string
 	if d.service.Command {
 		commands = slices.Repeat([]string{Command}, commandRounds)
+	}
+	if d.service.Command && len(possible) == 0 && p.Replicas > 1 { // it then fills the plan's duration
+		command, _ := scenarioOf(Command)
+		possible = []scenario{command}
 	}
 	if p.Replicas < 2 {
 		p.Aimed = slices.Concat(power, commands, power)
