@@ -9,8 +9,16 @@ The holder of the lock prints "sending job ID". It is correct unless --bug selec
   never-check    takes the lock once, and never renews it
                  (https://github.com/liuliqiang/redisbeat/issues/51)
   late-claim     claims a job after it has run, so a paused holder repeats its successor's job
+  own-lock       with --jobs, puts its process ID into the lock's name
+
+With --jobs, the replicas take turns: each takes the lock for one job, and prints its start and its end.
+A --period above the TTL makes the job outlast its lock.
+
+With --renew-every, the holder prints "leading", and trusts its lease between two renewals.
+That is correct unless Redis forgets the lock, as in a restart without persistence.
 """
 import argparse
+import itertools
 import os
 import socket
 import time
@@ -19,6 +27,10 @@ from typing import Optional
 
 EXTEND = """
 if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('pexpire', KEYS[1], ARGV[2]) end
+return 0
+"""
+RELEASE = """
+if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) end
 return 0
 """
 
@@ -61,14 +73,50 @@ def holds(redis: Redis, ttl_ms: int, bug: str, held: bool) -> bool:
     return redis.call("SET", "lock", token, "NX", "PX", ttl_ms) == "OK"
 
 
+def take_turns(redis: Redis, ttl_ms: int, period: float, lock: str) -> None:
+    token = os.getpid()
+    for number in itertools.count():
+        try:
+            if redis.call("SET", lock, token, "NX", "PX", ttl_ms) == "OK":
+                print(f"starting job {token}-{number}")
+                time.sleep(period)
+                print(f"finished job {token}-{number}")
+                redis.call("EVAL", RELEASE, 1, lock, token)
+        except OSError:
+            pass
+        time.sleep(0.05)
+
+
+def lead(redis: Redis, ttl_ms: int, period: float, renew_every: float) -> None:
+    deadline = renewal = 0.0
+    while True:
+        sent = time.monotonic()
+        try:
+            if sent >= renewal:
+                held = holds(redis, ttl_ms, "", False)
+                deadline = sent + ttl_ms / 1000 * 0.9 if held else 0
+                renewal = sent + (renew_every if held else 0)
+        except OSError:
+            pass
+        if time.monotonic() < deadline:
+            print("leading")
+        time.sleep(period)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser()
     parser.add_argument("--redis", required=True)
     parser.add_argument("--ttl-ms", type=int, default=2000)
     parser.add_argument("--period", type=float, default=0.05, help="seconds for each job")
     parser.add_argument("--bug", default="")
+    parser.add_argument("--jobs", action="store_true")
+    parser.add_argument("--renew-every", type=float, default=0, help="seconds")
     args = parser.parse_args()
     redis = Redis(args.redis, args.ttl_ms / 4000)
+    if args.jobs:
+        take_turns(redis, args.ttl_ms, args.period, f"lock-{os.getpid()}" if args.bug == "own-lock" else "lock")
+    if args.renew_every:
+        lead(redis, args.ttl_ms, args.period, args.renew_every)
     held = False
     while True:
         try:
