@@ -16,6 +16,7 @@ import (
 	"example.com/tenure/client"
 	"example.com/tenure/durable"
 	"example.com/tenure/internal/clusterrecord"
+	"example.com/tenure/internal/released"
 	"example.com/tenure/internal/seats"
 	"example.com/tenure/node"
 )
@@ -29,6 +30,7 @@ func (f *seatedFleet) challenged() *durable.Store {
 type clusterRecord struct {
 	lineage
 	Challenge int
+	Permits   bool
 }
 
 func (f *seatedFleet) record(ctx context.Context) (r clusterRecord) {
@@ -81,9 +83,14 @@ func TestRecordedClusterRemovesAReleasesChallenge(t *testing.T) {
 	})
 }
 
-// The holders of 0.7.0 have no permits, so the successor must wait for their leases.
+// The holders of 0.7.0 have no permits, so the successor must wait for their leases. Later releases
+// record that all holders have permits, which end during the challenge.
 func TestNewReplicaRecoversFromAReleasesRecord(t *testing.T) {
 	eachSeatedSince(t, "0.7.0", "automatic", func(ctx context.Context, f *seatedFleet) {
+		permits := f.record(ctx).Permits
+		if permits == (f.release == released.Commit("0.7.0")) {
+			f.Fatalf("the record's permits is %t", permits)
+		}
 		fresh := f.openAutomatic(ctx, 2, f.TempDir())
 		f.await(ctx, func() error {
 			if !slices.Contains(f.record(ctx).Predecessors, f.ClusterID) {
@@ -98,7 +105,7 @@ func TestNewReplicaRecoversFromAReleasesRecord(t *testing.T) {
 			grant = fresh.Client().Acquire(ctx, tenure.AcquireRequest{Owner: "new/1", Asks: []tenure.Ask{ask}})[0]
 			return grant.Err
 		})
-		if waited := time.Since(replaced); waited < seatsLargestTTL-time.Second || grant.Grant.Record.Epoch <= f.lease.Epoch {
+		if waited := time.Since(replaced); permits != (waited < seatsLargestTTL-time.Second) || grant.Grant.Record.Epoch <= f.lease.Epoch {
 			f.Errorf("epoch %d came after %v, and follows epoch %d", grant.Grant.Record.Epoch, waited, f.lease.Epoch)
 		}
 	})

@@ -24,6 +24,8 @@
 //	             returned; each has the store, and the last status, notes and lease NAME; from
 //	             0.7.0, "automatic" continues with --auto-recover, and its challenged-store
 //	             is the store after r4 has run alone
+//	cart         from 0.8.0, the cart example after it was killed: its node's directory with the
+//	             file "owners", its store, and its last response for the cart ann
 //	r1, ledgers  the data of a replica of the ledger example
 package released
 

@@ -27,6 +27,7 @@ var recordedSeeds = []string{"127.0.0.1:17661", "127.0.0.1:17662", "127.0.0.1:17
 // A seatedFleet is the data of a release's replicas with voter seats, and what they reported last.
 type seatedFleet struct {
 	*testing.T
+	release   string
 	dir       string
 	network   *virtual.Net
 	lease     lease
@@ -43,7 +44,7 @@ func eachSeatedSince(t *testing.T, version, name string, test func(context.Conte
 		t.Run(release+"/"+name, func(t *testing.T) {
 			dir := filepath.Join(released.Extract(t, release, "seats"), "seats", name)
 			synctest.Test(t, func(t *testing.T) {
-				f := &seatedFleet{T: t, dir: dir, network: virtual.NewNet(1)}
+				f := &seatedFleet{T: t, release: release, dir: dir, network: virtual.NewNet(1)}
 				readJSON(t, filepath.Join(dir, "status.json"), f)
 				readJSON(t, filepath.Join(dir, "lease.json"), &f.lease)
 				if f.ClusterID == "" || f.lease.Epoch == 0 {
