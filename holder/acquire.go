@@ -461,7 +461,11 @@ func (h *Holder) makeLease(a *acquisition, g tenure.Grant, sentAt time.Duration)
 		h.lifeline.arm()
 	}
 	h.newest.add(l, sentAt, &h.cadence)
-	if h.renewals.set(&l.renewal, h.newest.renewsAt) {
+	due := h.newest.renewsAt
+	if h.sharesInstants() {
+		due = h.instants.afterAcquire(sentAt)
+	}
+	if h.renewals.set(&l.renewal, due) {
 		h.nudge()
 	}
 	a.result.Lease = l

@@ -50,6 +50,7 @@ type Holder struct {
 	doubtful  map[string]uint64      // by key, up to which epoch a release without an answer may end a tenure
 	collected map[tenure.Ending]bool // calls of Collect whose tenure is not known to be over
 	newest    cohort
+	instants  sharedInstants
 	permits   permits
 	renewals  timeline
 	deadlines timeline
@@ -92,6 +93,7 @@ func start(cfg Config, dialer dialer) (*Holder, error) {
 	if err := owners.Begin(h.owner, cfg.Margin); err != nil {
 		h.log.Warn("cannot record the owner; after a crash its leases must expire", "owner", h.owner, "error", err)
 	}
+	h.instants = newSharedInstants(h.cadence.period, h.clock.Now(), time.Now())
 	h.life, h.end = context.WithCancelCause(context.Background())
 	if cfg.DisableLifeline {
 		dialer = nil

@@ -80,7 +80,7 @@ func (h *Holder) untilNext(now time.Duration) time.Duration {
 		wait = min(wait, at-now)
 	}
 	if len(h.leases) > 0 || h.warnings.pending() || h.unloggedClosings() > 0 {
-		wait = min(wait, lookout)
+		wait = min(wait, h.instants.truncate(now+lookout, lookout)-now)
 	}
 	if at, ok := h.returns.next(); ok {
 		wait = min(wait, at-now)

@@ -120,6 +120,7 @@ func (h *Holder) settle(batch []*Lease, renewed route.Renewed, sentAt time.Durat
 	var failed, resumed int
 	var lastErr error
 	responded := false
+	shares := h.sharesInstants()
 	var previous *Lease // that was renewed, and is next due at next
 	var next time.Duration
 	again := make(map[int]time.Duration) // by number of failures: what fails together is retried together
@@ -133,7 +134,10 @@ func (h *Holder) settle(batch []*Lease, renewed route.Renewed, sentAt time.Durat
 			continue
 		}
 		if l.failures == 0 {
-			if previous == nil || previous.cohort != l.cohort {
+			switch {
+			case shares && previous == nil:
+				next = h.instants.afterRenewal(sentAt, now-sentAt)
+			case !shares && (previous == nil || previous.cohort != l.cohort):
 				next = h.cadence.nextRenewal(sentAt)
 			}
 			previous = l
