@@ -58,6 +58,7 @@ func main() {
 	flag.BoolVar(&o.logs, "logs", false, "write server logs to the output directory")
 	flag.DurationVar(&o.hold, "hold", 0, "how long renew-1m holds its leases; setting it skips the doubling (default 5m)")
 	flag.IntVar(&o.million, "million", 0, "how many leases are held instead of a million")
+	flag.IntVar(&o.holders, "holders", 0, "how many holders share the leases of renew-100k and renew-1m (default 100)")
 	flag.BoolVar(&o.tiny, "tiny", false, "use tiny sizes, as a smoke test")
 	flag.Parse()
 	if o.out == "" || flag.NArg() > 0 {
@@ -82,7 +83,7 @@ type options struct {
 	out, data            string
 	only, systems        string
 	hold                 time.Duration
-	million              int
+	million, holders     int
 }
 
 func (o options) run(ctx context.Context) error {
@@ -102,6 +103,9 @@ func (o options) run(ctx context.Context) error {
 	}
 	if o.million > 0 {
 		b.Million = o.million
+	}
+	if o.holders > 0 {
+		b.Holders = o.holders
 	}
 	if o.data == "" {
 		o.data = o.out

@@ -87,6 +87,8 @@ type tally struct {
 	lost   int   // over for good, when it was looked last
 	fenced int   // others whose gate was closed, most at any look
 	why    error // for which one of them was lost
+
+	checks float64 // the share of the time that the last pass over the gates took
 }
 
 // useEvery is how often each gate is asked: a holder lets go of a lease that
@@ -101,6 +103,7 @@ func (w *crew) use(stop <-chan struct{}) (t tally) {
 		t.lost = 0
 		fenced := 0
 		w.changing.Lock()
+		began := time.Now()
 		for _, l := range w.leases {
 			if l.AssertHeld() == nil {
 				continue
@@ -111,6 +114,7 @@ func (w *crew) use(stop <-chan struct{}) (t tally) {
 				fenced++
 			}
 		}
+		t.checks = float64(time.Since(began)) / float64(useEvery)
 		w.changing.Unlock()
 		t.fenced = max(t.fenced, fenced)
 		select {

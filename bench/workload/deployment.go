@@ -9,6 +9,8 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"regexp"
+	"strconv"
 	"strings"
 	"time"
 
@@ -60,6 +62,9 @@ func newDeployment(ctx context.Context, system, dir string) (*deployment, error)
 		spec := replica.Spec{
 			System: replica.Notes, Fleet: "notes", Index: i, Store: store.String(), Dir: filepath.Join(dir, d.name, fmt.Sprint(i)),
 			Servers: addrs[:n], Node: addrs[i], Addr: addrs[n+i], Admin: addrs[2*n+i],
+		}
+		if system == shortTTL {
+			spec.TTL = 3 * time.Second
 		}
 		if system == stateless {
 			spec.System = replica.Stateless
@@ -125,6 +130,30 @@ func (d *deployment) chooseVictim(ctx context.Context) error {
 	}
 	return errors.New("no replica leads three voters")
 }
+
+// closedGates counts the gates that have closed at their fences on the original replicas other than the victim.
+func (d *deployment) closedGates(ctx context.Context) (total float64, err error) {
+	for _, p := range d.originals() {
+		if p == d.victim {
+			continue
+		}
+		metrics, err := fetch(ctx, http.MethodGet, "http://"+p.probe+"/metrics", "")
+		if err != nil {
+			return 0, err
+		}
+		counts := fencedTotal.FindAllStringSubmatch(metrics, -1)
+		if counts == nil {
+			return 0, fmt.Errorf("the metrics of %s do not count closed gates", p.probe)
+		}
+		for _, count := range counts {
+			n, _ := strconv.ParseFloat(count[1], 64) // it has only digits
+			total += n
+		}
+	}
+	return total, nil
+}
+
+var fencedTotal = regexp.MustCompile(`(?m)^tenure_holder_fenced_total\S* (\d+)$`)
 
 func (d *deployment) start(pods ...*pod) error {
 	return inParallel(len(pods), func(i int) (err error) {

@@ -17,6 +17,11 @@ const (
 	aftermath    = 5 * time.Second // for which the writes continue once all tenants are served again
 )
 
+// shortTTL is the service on Tenure with a TTL of 3 s.
+const shortTTL = "tenure-ttl-3s"
+
+const deadHost = "dead-host"
+
 // An event is something that happens to a deployment while its tenants write.
 type event struct {
 	name  string
@@ -35,7 +40,7 @@ var allEvents = []event{
 	{"store-40s", func(d *deployment, ctx context.Context) error { return d.interruptStore(ctx, 40*time.Second) }},
 	{"store-10s", func(d *deployment, ctx context.Context) error { return d.interruptStore(ctx, 10*time.Second) }},
 	{"rollout", (*deployment).rollOut},
-	{"dead-host", func(d *deployment, _ context.Context) error { return d.victim.process.Signal(syscall.SIGSTOP) }},
+	{deadHost, func(d *deployment, _ context.Context) error { return d.victim.process.Signal(syscall.SIGSTOP) }},
 	{"crash", func(d *deployment, _ context.Context) error {
 		d.victim.process.Kill()
 		return nil
@@ -57,7 +62,7 @@ func (b *Bench) events(ctx context.Context) error {
 	var runs []func() error
 	for range min(b.Rounds, 3) {
 		for _, e := range allEvents {
-			for _, system := range b.only("tenure", stateless) {
+			for _, system := range b.only("tenure", shortTTL, stateless) {
 				runs = append(runs, func() error {
 					if err := b.measureEvent(ctx, e, system); err != nil {
 						return fmt.Errorf("%s on %s: %w", e.name, system, err)
@@ -114,7 +119,12 @@ func (b *Bench) measureEvent(ctx context.Context, e event, system string) error 
 	b.logf("%s on %s: paused for %.2f s; %d writes failed, first: %v", e.name, system, w.longestPause.Seconds(), w.failed, w.firstFailure)
 	b.Results.Add("events/"+e.name+"/pause", system, "s", w.longestPause.Seconds())
 	b.Results.Add("events/"+e.name+"/failed", system, "requests", float64(w.failed))
-	return nil
+	if e.name != deadHost || system == stateless {
+		return nil
+	}
+	closed, err := d.closedGates(ctx)
+	b.Results.Add("events/"+e.name+"/closed-gates-of-survivors", system, "gates", closed)
+	return err
 }
 
 // pollUntil calls check until it returns nil, and returns its last error if ctx is cancelled first.

@@ -108,6 +108,7 @@ func (k *keeper) begin(ctx context.Context, b *Bench) error {
 	k.lost = func() int {
 		close(stop)
 		t := <-used
+		b.Results.Add("renew/100k/gate-checks", k.system, "cores", t.checks)
 		return t.lost + t.fenced
 	}
 	return nil

@@ -69,7 +69,7 @@ func listNotes(w http.ResponseWriter, r *http.Request, n *notebook) error {
 func (s *service) options() *tenureservice.Options {
 	options := &tenureservice.Options{
 		ID: fmt.Sprint("r", s.Index), HTTP: s.Addr, Data: s.Dir, Store: s.Store, Affinity: s.Affinity, Logger: hclog.NewNullLogger(),
-		Schemes: durable.Schemes{"postgres": s.openPostgres, "s3": openDistantS3},
+		Schemes: durable.Schemes{"postgres": s.openPostgres, "s3": openDistantS3}, TTL: s.TTL,
 	}
 	if s.Latency > 0 {
 		options.Network = slowNetwork{node.TCP(), s.Latency}

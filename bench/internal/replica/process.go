@@ -61,6 +61,7 @@ type Spec struct {
 	Latency    time.Duration // of a round trip to PostgreSQL or another replica
 	Node       string        // this replica's node, if Servers are the seeds of a fleet with voter seats
 	Admin      string        // the address of /readyz, with Node
+	TTL        time.Duration // 0 is the default
 }
 
 // TenantName returns the name of a listed tenant.
