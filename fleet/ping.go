@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	// pingEvery is the pause between two calls of Config.Ping. Replicas keep their own phases, so
-	// that one of them soon has a recent call with which to vouch for the store.
+	// pingEvery is the longest pause between two calls of Config.Ping. Replicas keep their own phases,
+	// so that one of them soon has a recent call with which to vouch for the store.
 	pingEvery = 2 * time.Second
 	// lostAfter limits a call. A replica has lost its store once none has succeeded for that long.
 	lostAfter = 5 * time.Second
@@ -40,7 +40,7 @@ type pings struct {
 
 // pingStore calls Config.Ping until the fleet is closed. Calls never overlap.
 func (f *Fleet[T]) pingStore(p *pings) {
-	for ; f.life.Err() == nil; task.Sleep(f.life, pingEvery) {
+	for ; f.life.Err() == nil; task.Rest(f.life, pingEvery) {
 		began := time.Now()
 		p.mu.Lock()
 		if p.unanswered.IsZero() {
@@ -80,7 +80,7 @@ func (f *Fleet[T]) watchStore() {
 	var announced string
 	var lastTrouble time.Time // of this replica's calls
 	var lastCalm time.Time    // when no replica had lost the store
-	for ; f.life.Err() == nil; task.Sleep(f.life, reviewEvery) {
+	for ; f.life.Err() == nil; task.Rest(f.life, reviewEvery) {
 		var anyLost, vacates bool
 		f.tenants.WithTable(func(t *state.Table) {
 			anyLost = t.AnyLostStore()

@@ -71,6 +71,15 @@ func Tick(ctx context.Context, period time.Duration) {
 	Sleep(ctx, time.Until(time.Now().Truncate(period).Add(period)))
 }
 
+// grid is the period of the checks of a replica's node and of its seat.
+const grid = 200 * time.Millisecond
+
+// Rest waits for at most d, which must exceed 200 ms, and returns at an instant at which the process
+// wakes anyway. Unlike [Tick], it lets each replica keep its own phase.
+func Rest(ctx context.Context, d time.Duration) {
+	Sleep(ctx, time.Until(time.Now().Add(d).Truncate(grid)))
+}
+
 // Insist repeats a call while the cluster is unavailable, until the replica closes.
 func (g *Group) Insist(call func(context.Context) error) {
 	for {
