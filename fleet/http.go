@@ -47,14 +47,16 @@ func PathValue(name string) func(*http.Request) string {
 // serve need not know about moves. If the fleet has cancelled a request and serve
 // returns nil, the result depends on what serve has done:
 //   - A GET or HEAD without a body that has sent nothing runs again on the next owner, up to
-//     10 times. It also does so after an error. serve must therefore not modify the request.
-//   - Another request gets the status and body that serve has written, or 503 if there are none.
+//     10 times, unless it has status 204 or 304. It also runs again after an error. serve must
+//     therefore not modify the request.
+//   - Another request gets the status and body that serve has written. An empty 200 becomes 503.
 //   - A response that has been sent in part is aborted, unless it has its whole Content-Length or
-//     is an event stream. A gRPC status is sent, unless it is an OK that followed the cancellation.
+//     is the event stream of a GET. A gRPC status is sent, but not an OK that follows the cancellation.
 //
 // A request lasts until its hijacked connection is closed, even if serve returns earlier. That
 // connection is closed 10% of Patience after a cancellation, and at a write without the lease.
-// It has the optional methods of the server's connection, but is no [*net.TCPConn].
+// The tenant closes after another 10%, even if serve still runs. The connection has the optional
+// methods of the server's connection, but is no [*net.TCPConn].
 //
 // serve must respond through its own ResponseWriter. Put a router inside Handle, and not
 // Handle into the middleware of a router that keeps the writer in a context, as gin does.

@@ -1,6 +1,7 @@
 package httpproxy
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -41,9 +42,11 @@ func (x *Exchange) Repeat() {
 	x.Discard()
 	x.response = new(Response) // callbacks of the last run may still use the old one
 	x.repeats++
-	if write := &newDeadlines(x.w, x.r).write; write.timeout > 0 {
-		_ = write.set(time.Now().Add(write.timeout))
+	write, until := &newDeadlines(x.w, x.r).write, time.Time{}
+	if write.timeout > 0 {
+		until = time.Now().Add(write.timeout)
 	}
+	_ = write.set(until) // the handler may have set its own
 }
 
 // Repeated reports whether the request has run before.
@@ -53,7 +56,7 @@ func (x *Exchange) Repeated() bool { return x.repeats > 0 }
 // Handle, and so without the second check of the lease.
 func (x *Exchange) Bypassed() bool {
 	a := x.response
-	return a.inner != nil && a.isEmpty() && isWritten(x.w) && x.r.Context().Err() == nil
+	return a.inner != nil && a.frozen == nil && !a.streams && isWritten(x.w) && x.r.Context().Err() == nil
 }
 
 // isWritten reports whether a writer says that it has responded, as that of gin does.
@@ -62,24 +65,32 @@ func isWritten(w http.ResponseWriter) bool {
 	return ok && reporter.Written()
 }
 
-// isEmpty reports whether the handler has written neither a status nor a body.
-func (a *Response) isEmpty() bool { return a.frozen == nil && !a.streams }
+// emptyGzip is the end of a gzip stream without content: its checksum and its size.
+var emptyGzip = make([]byte, 8)
+
+// isDefault reports whether a buffered response is that of a handler which has written nothing.
+// Routers such as gin write status 200 for it, and compression adds an empty stream.
+func (a *Response) isDefault() bool {
+	empty := a.written == 0 || first(a.frozen, "Content-Encoding") == "gzip" && bytes.HasSuffix(a.kept.Bytes(), emptyGzip)
+	return empty && cmp.Or(a.status, http.StatusOK) == http.StatusOK
+}
 
 // isComplete reports whether the response of a cancelled request may end normally.
 func (a *Response) isComplete() bool {
 	method, h := a.exchange.r.Method, a.inner.Header()
 	switch {
-	case a.socket != nil:
+	case a.socket != nil, a.status == http.StatusNoContent, a.status == http.StatusNotModified:
 		return true
 	case !a.streams:
-		return !a.isEmpty() && method != http.MethodGet && method != http.MethodHead
-	case method == http.MethodHead, a.status == http.StatusNoContent, a.status == http.StatusNotModified:
+		return !a.isDefault() && method != http.MethodGet && method != http.MethodHead
+	case method == http.MethodHead:
 		return true
 	case grpcStatus(h) != "":
 		return grpcStatus(h) != "0" || !a.lateStatus // a handler that just returns gets status OK
 	}
-	events := strings.HasPrefix(strings.ToLower(first(h, "Content-Type")), "text/event-stream") // its client reconnects
-	return events || first(h, "Content-Length") == strconv.FormatInt(a.written, 10)
+	events := strings.HasPrefix(strings.ToLower(first(h, "Content-Type")), "text/event-stream")
+	reconnects := events && method == http.MethodGet // as an EventSource does
+	return reconnects || first(h, "Content-Length") == strconv.FormatInt(a.written, 10)
 }
 
 func grpcStatus(h http.Header) string {

@@ -1,6 +1,7 @@
 package httpproxy_test
 
 import (
+	"compress/gzip"
 	"context"
 	"fmt"
 	"io"
@@ -181,6 +182,15 @@ func flush(name, value string) func(http.ResponseWriter) {
 	}
 }
 
+func compressed(text string) func(http.ResponseWriter) {
+	return func(w http.ResponseWriter) {
+		w.Header().Set("Content-Encoding", "gzip")
+		z := gzip.NewWriter(w)
+		io.WriteString(z, text)
+		z.Close()
+	}
+}
+
 func setStatus(code string) func(http.ResponseWriter) {
 	return func(w http.ResponseWriter) { w.Header().Set("Grpc-Status", code) }
 }
@@ -201,6 +211,11 @@ func TestCancelledResponses(t *testing.T) {
 		"write with a header":  {"POST", nothing, func(w http.ResponseWriter) { w.Header().Set("Stale", "1") }, unknown, ""},
 		"write with a status":  {"POST", nothing, func(w http.ResponseWriter) { w.WriteHeader(201) }, "201 ", unknown},
 		"write with a body":    {"POST", nothing, write("done"), "200 done", unknown},
+		"write inside gin":     {"POST", nothing, func(w http.ResponseWriter) { w.WriteHeader(200) }, unknown, ""},
+		"compressed silence":   {"POST", nothing, compressed(""), unknown, ""},
+		"compressed body":      {"POST", nothing, compressed("done"), "200 done", unknown},
+		"events of a write":    {"POST", flush("Content-Type", "text/event-stream"), nothing, aborted, ""},
+		"gRPC with only an OK": {"POST", nothing, func(w http.ResponseWriter) { setStatus("0")(w); w.(http.Flusher).Flush() }, aborted, unknown},
 		"export":               {"GET", flush("Content-Type", "text/csv"), nothing, aborted, ""},
 		"large export":         {"POST", write(strings.Repeat("x", 2<<20)), nothing, aborted, ""},
 		"short of its length":  {"GET", flush("Content-Length", "4"), nothing, aborted, ""},
@@ -249,6 +264,24 @@ func TestHeadIsRepeatedButNotAGetWithABody(t *testing.T) {
 		if s.runs.Load() != 3 {
 			s.Errorf("%d runs, want 3", s.runs.Load())
 		}
+	})
+}
+
+func TestPollThatEndsItselfIsNotRepeated(t *testing.T) {
+	inRollout(t, "HTTP1", untilCancelled(nothing, func(w http.ResponseWriter) { w.WriteHeader(204) }), func(s *rollout) {
+		time.AfterFunc(time.Second, s.cordon)
+		s.want(s.send("GET", s.old.url(), ""), "204 ")
+	})
+}
+
+func TestRepeatDropsTheHandlersDeadline(t *testing.T) {
+	limit := func(w http.ResponseWriter) {
+		http.NewResponseController(w).SetWriteDeadline(time.Now().Add(10 * time.Second))
+	}
+	inRollout(t, "HTTP1", untilCancelled(limit, nothing), func(s *rollout) {
+		s.old.server.WriteTimeout = 0
+		time.AfterFunc(time.Second, s.cordon)
+		s.want(s.send("GET", s.old.url(), ""), "200 from next")
 	})
 }
 

@@ -28,6 +28,8 @@ type Gate interface {
 	Cancellation() error
 	// Detach returns a context that only the fleet and the caller cancel.
 	Detach() (context.Context, context.CancelCauseFunc)
+	// Abandon ends the request while its handler still runs.
+	Abandon()
 }
 
 // Serve calls a handler with a request that is bound to ctx, and a response that
@@ -49,7 +51,7 @@ func (x *Exchange) Serve(ctx context.Context, lease Gate, serve func(http.Respon
 	}
 	defer a.leaveConn()
 	returned := func() {}
-	if r.Header["Upgrade"] != nil { // the request may outlast the handler, but its context must not
+	if r.Header["Upgrade"] != nil || r.Method == http.MethodConnect { // the request may outlast the handler, but its context must not
 		ctx, returned = context.WithCancel(ctx)
 		defer returned()
 	}
@@ -163,7 +165,7 @@ type Response struct {
 	reads     bool            // the request came with a body
 
 	written    int64 // bytes of the body that Write has accepted
-	lateStatus bool  // the stream had no gRPC status when it was cancelled
+	lateStatus bool  // no gRPC status had been set for a running stream when it was cancelled
 
 	mu      sync.Mutex
 	notify  chan bool // see CloseNotify
@@ -190,7 +192,7 @@ func (a *Response) isSpoiled() bool { return a.closes && a.reads && a.ctx.Err() 
 
 func (a *Response) leaveConn() {
 	if a.socket != nil {
-		_ = a.socket.Close() // the handler may have closed it
+		a.socket.end()
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -254,8 +256,11 @@ func (a *Response) Write(data []byte) (n int, err error) {
 
 // send lets what was kept go, and then what comes next, if the lease is held.
 func (a *Response) send(next func() error) error {
-	if a.exchange.Repeatable() { // a stream that starts after its cancellation could only be aborted
-		a.dropped = cmp.Or(a.dropped, a.lease.Cancellation())
+	if cause := a.lease.Cancellation(); cause != nil && !a.streams {
+		a.lateStatus = true
+		if a.exchange.Repeatable() { // the stream could only be aborted
+			a.dropped = cause
+		}
 	}
 	if err := cmp.Or(a.dropped, a.lease.AssertHeld()); err != nil {
 		return err
@@ -322,11 +327,21 @@ func (a *Response) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	if x := a.exchange; x.origin.present && !a.streams && !a.switched {
 		signed = &receiptConn{Conn: conn, pending: headerReceipt + ": " + x.proxy.receipt().String() + "\r\n"}
 	}
-	a.socket = newSocket(signed, data.Reader, a.lease, a.lastWords)
+	a.socket = newSocket(signed, data.Reader, a.lease, a.lastWords, a.abandon)
 	a.streams = true
 	a.lease.MarkStream()
 	data.Writer.Reset(a.socket)
 	return a.socket.withMethodsOf(conn), bufio.NewReadWriter(bufio.NewReader(serverReader{a.socket}), data.Writer), nil
+}
+
+// abandon lets the tenant close although the handler of a closed socket has not returned. One
+// that waits for its next message to push would otherwise never notice the cancellation.
+func (a *Response) abandon() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if !a.left {
+		a.lease.Abandon()
+	}
 }
 
 // SetReadDeadline is that of http.ResponseController.

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"context"
 	"crypto/tls"
+	"errors"
 	"io"
 	"net"
 	"os"
@@ -21,6 +22,7 @@ type socket struct {
 	gate       Gate
 	open       context.Context
 	markClosed context.CancelFunc
+	end        func() // at the end of the request
 
 	reading chan struct{} // holds a token during each read; a mutex would stop virtual time
 	in      *bufio.Reader // the server's, which may have read ahead
@@ -29,19 +31,21 @@ type socket struct {
 	polled atomic.Bool   // the program has the descriptor, so a read ahead would hide data from it
 }
 
-func newSocket(conn net.Conn, in *bufio.Reader, gate Gate, lastWords time.Duration) *socket {
+// newSocket closes the connection lastWords after a cancellation, and calls abandon after twice that.
+func newSocket(conn net.Conn, in *bufio.Reader, gate Gate, lastWords time.Duration, abandon func()) *socket {
 	s := &socket{Conn: conn, in: in, gate: gate, reading: make(chan struct{}, 1)}
 	s.open, s.markClosed = context.WithCancel(context.Background())
 	served, release := gate.Detach() // a timeout of middleware must not close the connection
-	go func() {
-		defer release(nil)
-		select {
-		case <-served.Done():
-			s.closesWithin(lastWords)
-			_ = s.Close() // the handler's next read or write fails
-		case <-s.open.Done():
-		}
-	}()
+	stop := context.AfterFunc(served, func() {
+		time.AfterFunc(2*lastWords, abandon)
+		s.closesWithin(lastWords)
+		_ = s.Close() // the handler's next read or write fails
+	})
+	s.end = func() {
+		stop()
+		release(nil)
+		_ = s.Close() // the handler may have closed it
+	}
 	return s
 }
 
@@ -65,12 +69,17 @@ func (s *socket) awaitClose(patience time.Duration) {
 		_, err := s.in.Peek(1)
 		before := s.uses.Load()
 		<-s.reading
-		if err != nil {
+		expired := errors.Is(err, os.ErrDeadlineExceeded)
+		if err != nil && !expired {
 			s.closesWithin(patience)
 		} else {
 			s.closesWithin(clientStall)
 		}
-		if s.uses.Load() == before {
+		switch {
+		case s.uses.Load() != before:
+		case expired: // the deadline is left from an earlier read, and hides the client's state
+			_ = s.SetReadDeadline(time.Time{})
+		default:
 			return
 		}
 	}

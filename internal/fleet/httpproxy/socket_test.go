@@ -116,6 +116,37 @@ func TestSocketLeavesAFormerOwner(t *testing.T) {
 	}
 }
 
+func TestHandlerThatOnlyPushesDelaysNoDrain(t *testing.T) {
+	inRollout(t, "HTTP1", upgraded(func(_ context.Context, conn net.Conn, _ *bufio.Reader) {
+		time.Sleep(time.Minute) // until its next message
+		io.WriteString(conn, "message")
+	}), func(s *rollout) {
+		c, began := s.upgrade(s.old, "/", ""), time.Now()
+		s.drain()
+		if rest, err := c.rest(); rest != "" || err != nil || time.Since(began) > 6*time.Second {
+			s.Errorf("the socket ended with %q and %v after %v", rest, err, time.Since(began))
+		}
+		time.Sleep(time.Minute) // the handler returns after its request has ended
+		s.want(s.send("POST", s.old.url(), ""), "200 next")
+	})
+}
+
+func TestStaleReadDeadlineClosesNoSocket(t *testing.T) {
+	inRollout(t, "HTTP1", upgraded(func(_ context.Context, conn net.Conn, _ *bufio.Reader) {
+		conn.SetReadDeadline(time.Now().Add(time.Second))
+		time.AfterFunc(3*time.Minute, func() { io.WriteString(conn, "late\n") })
+	}), func(s *rollout) {
+		c := s.upgrade(s.old, "/", "")
+		line, _ := c.in.ReadString('\n')
+		s.want(line, "late")
+		c.Close()
+		time.Sleep(2 * time.Minute)
+		if _, open := s.old.Owner("ann"); open {
+			s.Error("the dropped socket keeps its tenant awake")
+		}
+	})
+}
+
 func TestLastWordsOfASocket(t *testing.T) {
 	const closeFrame = "\x88\x02\x03\xf4"
 	for event, want := range map[string]string{"move": closeFrame + "bye", "lapse": closeFrame} {
@@ -160,7 +191,7 @@ func TestDroppedSocketLetsItsTenantSleep(t *testing.T) {
 					time.Sleep(time.Second)
 					io.WriteString(c, goodbye)
 					c.Close()
-					time.Sleep(3 * time.Minute)
+					time.Sleep(4 * time.Minute)
 					if owner, ok := s.old.Owner("ann"); ok {
 						s.Errorf("the tenant is still open on %s", owner.Replica)
 					}

@@ -88,6 +88,9 @@ func (c *Request[T]) Run(work func(ctx context.Context, t T) error) error {
 	broken := false
 	err := p.lease.Do(c.ctx.Context, func(context.Context) error {
 		err := work(&c.ctx, p.value)
+		if c.ctx.ended.Load() { // it was abandoned, so the tenant may be closed
+			return ErrMoved
+		}
 		broken = errors.Is(err, tenanterr.ErrBroken)
 		if c.trims {
 			c.tenants.trim(p.value) // it can be slow, so it precedes the second check
@@ -149,8 +152,17 @@ func (c *Request[T]) Detach() (context.Context, context.CancelCauseFunc) {
 // MarkSocket declares that the request is a WebSocket once it has become a stream.
 func (c *Request[T]) MarkSocket() { c.socket.Store(true) }
 
+// Abandon ends a request whose work has not returned. The work must not return during the call.
+func (c *Request[T]) Abandon() {
+	c.tenants.log.Log(hclog.Warn, "closing a tenant although the handler of a closed connection still runs", c.ctx.tenant, fmt.Errorf("route %q has not returned", c.route))
+	c.Leave()
+}
+
 // Leave ends the request. A caller that does not call Run must call it.
 func (c *Request[T]) Leave() {
+	if c.ctx.ended.Load() {
+		return
+	}
 	c.Slot.Release()
 	c.ctx.end()
 	c.tenancy.requests.leave(&c.request)
