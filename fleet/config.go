@@ -89,7 +89,7 @@ type Config[T any] struct {
 	// If Run returns nil, the tenant stays open. After an error or a panic, the tenant is
 	// reopened. It moves after 2 s, unless Run also fails for most tenants of every other replica.
 	// If it has just failed on two others, it moves only after a minute. While it stays, the next
-	// Run starts after a backoff of up to a minute.
+	// Run starts after a backoff of up to a minute. To avoid a move, retry a transient error inside Run.
 	//
 	// Run does not keep an [OnDemand] tenant awake, and does not wake it: use [Fixed], [Poll] or Alarm.
 	Run func(ctx context.Context, t T) error

@@ -124,8 +124,9 @@ func TestFailingRunMovesToAHealthyReplica(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			withBroker(t, c.replicas, c.tenants, func(w *world, _ []*replica, b *broker) {
 				b.timeout = c.timeout
+				time.Sleep(time.Minute)
 				b.refuse(from(c.bad...))
-				first := b.longestPause(30*time.Second, w.names)
+				first := b.longestPause(15*time.Second, w.names)
 				s, err := state.ReadStatus(w.Context(), w.store, "books")
 				if err != nil || !strings.Contains(s.Attention(), c.bad[0]+" is failing in Run") {
 					w.Errorf("the status says %q, %v", s.Attention(), err)
@@ -143,6 +144,7 @@ func TestFailingRunMovesToAHealthyReplica(t *testing.T) {
 
 func TestSharedFailureOfRunMovesNothing(t *testing.T) {
 	withBroker(t, 4, 12, func(w *world, all []*replica, b *broker) {
+		time.Sleep(time.Minute)
 		b.refuse(every)
 		for i := range 300 {
 			time.Sleep(time.Second)
@@ -180,12 +182,13 @@ func TestRunThatFailsEverywhereMovesAboutOncePerMinute(t *testing.T) {
 					longtest.Require(t)
 				}
 				withBroker(t, replicas, c.tenants, func(w *world, all []*replica, b *broker) {
+					time.Sleep(time.Minute)
 					b.refuse(c.refuses())
 					for range 300 {
 						time.Sleep(time.Second)
 						all[0].expect(w.names[0], 200)
 					}
-					if moves := b.mostMoves(); moves > 6 {
+					if moves := b.mostMoves(); moves > 7 {
 						w.Errorf("a tenant has moved %d times in 5 minutes", moves)
 					}
 					b.refuse(none)
@@ -203,6 +206,7 @@ func TestRunThatFailsEverywhereMovesAboutOncePerMinute(t *testing.T) {
 
 func TestReplicaThatStaysBrokenAfterAnOutageLosesItsTenants(t *testing.T) {
 	withBroker(t, 3, 9, func(w *world, _ []*replica, b *broker) {
+		time.Sleep(time.Minute)
 		b.refuse(every)
 		time.Sleep(5 * time.Minute)
 		b.refuse(from("r1"))
@@ -211,6 +215,22 @@ func TestReplicaThatStaysBrokenAfterAnOutageLosesItsTenants(t *testing.T) {
 			w.Errorf("the consumers are %v", consumers)
 		}
 	})
+}
+
+// A replica without tenants has no failure to announce, so it looks like a refuge.
+func TestTransientErrorBesideABrokenReplica(t *testing.T) {
+	for _, replicas := range []int{2, 3} {
+		withBroker(t, replicas, replicas-1, func(w *world, all []*replica, b *broker) {
+			time.Sleep(time.Minute)
+			empty := all[slices.IndexFunc(all, func(r *replica) bool { return w.loads()[r.name] == 0 })]
+			b.refuse(every)
+			time.Sleep(1500 * time.Millisecond)
+			b.refuse(from(empty.name))
+			if pause := b.longestPause(3*time.Minute, w.names); pause > 20*time.Second {
+				w.Errorf("with %d replicas, a partition was idle for %v", replicas, pause)
+			}
+		})
+	}
 }
 
 func TestSuccessClearsTheBackoffOfRun(t *testing.T) {

@@ -39,8 +39,8 @@ func (s *Tenants[T]) callRun(ctx context.Context, r *record[T], p *tenancy[T]) {
 	began := time.Now()
 	marked := context.WithValue(ctx, runKey{r.name}, ctx.Done())
 	err := task.Guard("Run", func() error { return s.Service.Run(marked, p.value) })
-	cancelled := ctx.Err() != nil
-	if err == nil || cancelled || time.Since(began) >= longestRunPause {
+	took, cancelled := time.Since(began), ctx.Err() != nil
+	if err == nil || cancelled || took >= longestRunPause {
 		s.mu.Lock()
 		r.backoff = runBackoff{}
 		s.mu.Unlock()
@@ -53,7 +53,7 @@ func (s *Tenants[T]) callRun(ctx context.Context, r *record[T], p *tenancy[T]) {
 		return
 	}
 	s.RunFailed(r.name, err)
-	s.backOff(r)
+	s.backOff(r, took)
 	if s.demand != nil {
 		s.passOn(r) // now, because the tenant may sleep through its pause
 	}

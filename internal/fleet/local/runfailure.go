@@ -19,10 +19,12 @@ const (
 	// refugeCheck is how often a pausing tenant checks whether it can move. The first check
 	// comes that late so that the other replicas can announce the same failure.
 	refugeCheck = 2 * time.Second
-	// provenRun is how long after its pause a failure still counts against the replica.
+	// provenRun is how much longer than the failed call a retry must last to count as a success.
 	provenRun = 15 * time.Second
-	// runBar is how long a replica is barred from a tenant that it has passed on.
-	runBar = 2 * time.Minute
+	// runBar is how long a replica is barred from a tenant that it has passed on. If Run had worked
+	// here, the bar is short: the error may be transient, and the next replica the broken one.
+	runBar      = 2 * time.Minute
+	shortRunBar = 10 * time.Second
 	// quickMoves is the number of bars from which a tenant moves only after the longest pause.
 	quickMoves = 2
 )
@@ -33,18 +35,22 @@ var errRunFails = errors.New("the tenant moves because its Run has failed on thi
 type runBackoff struct {
 	pause time.Duration
 	ends  time.Time
+	bar   time.Duration // if the tenant moves
 }
 
-// backOff starts the pause after a failure of Run.
-func (s *Tenants[T]) backOff(r *record[T]) {
+// backOff starts the pause after a Run that has failed after the given time.
+func (s *Tenants[T]) backOff(r *record[T], took time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	pause := min(max(2*r.backoff.pause, firstRunPause), longestRunPause)
 	if s.table.AnyTarget(s.Me) {
 		pause = max(pause, refugeCheck)
 	}
-	r.backoff = runBackoff{pause, time.Now().Add(pause)}
-	s.countFailedRun(r.name, pause+provenRun)
+	r.backoff = runBackoff{pause, time.Now().Add(pause), runBar}
+	if took >= longestRunPause {
+		r.backoff.bar, took = shortRunBar, 0
+	}
+	s.countFailedRun(r.name, pause+took+provenRun) // the retry may take as long to fail
 }
 
 // awaitRetry waits for the end of a pause. It reports whether the tenant has to move instead.
@@ -62,14 +68,14 @@ func (s *Tenants[T]) awaitRetry(ctx context.Context, r *record[T], ends time.Tim
 // It reports whether it has done so.
 func (s *Tenants[T]) passOn(r *record[T]) bool {
 	s.mu.Lock()
-	barred := s.table.Tenant(r.name).Barred
+	barred, bar := s.table.Tenant(r.name).Barred, r.backoff.bar
 	due := len(barred) < quickMoves || r.backoff.pause == longestRunPause
 	moves := due && s.table.AnyTarget(s.Me, slices.Concat(barred, s.table.Failing())...)
 	if moves {
-		s.countFailedRun(r.name, runBar+provenRun)
+		s.countFailedRun(r.name, bar+lastBar) // it must outlast the bar, or the planner distrusts this replica
 	}
 	s.mu.Unlock()
-	return moves && s.bar(r.name, runBar, nil)
+	return moves && s.bar(r.name, bar, nil)
 }
 
 // countFailedRun counts a tenant against this replica for a while. The caller holds the lock.
