@@ -104,11 +104,13 @@ func TestRunThatNeverReturnsIsReportedAndTakenOver(t *testing.T) {
 	})
 }
 
-func TestRunWithoutItsStoreGetsOnlyPatience(t *testing.T) {
-	var release func()
+func TestSlowBatchKeepsItsLeaseWhenPingFails(t *testing.T) {
+	var work slowBatches
 	var cutOff atomic.Value
+	work.takes.Store(int64(20 * time.Second))
 	inWorld(t, 2, 2, func(w *world) {
 		w.change = func(c *fleet.Config[*book]) {
+			c.Run = work.run
 			c.Ping = func(context.Context) error {
 				if cutOff.Load() == c.Replica {
 					return errors.New("no route to the broker")
@@ -116,14 +118,33 @@ func TestRunWithoutItsStoreGetsOnlyPatience(t *testing.T) {
 				return nil
 			}
 		}
-		release = hangingRun(w)
 	}, func(w *world, _ []*replica) {
-		defer release()
 		time.Sleep(time.Minute)
 		cutOff.Store("r1")
-		time.Sleep(30 * time.Second)
+		time.Sleep(35 * time.Second)
 		if w.loads()["r2"] != 2 {
 			w.Errorf("the owners are %v", w.loads())
 		}
+	})
+}
+
+func TestCloseDoesNotWaitForARunThatHasReturned(t *testing.T) {
+	var work slowBatches
+	work.takes.Store(int64(time.Second))
+	inWorld(t, 1, 1, func(w *world) {
+		w.change = func(c *fleet.Config[*book]) {
+			c.Run = work.run
+			c.Close = func(*book) error {
+				time.Sleep(time.Minute)
+				return nil
+			}
+		}
+	}, func(w *world, all []*replica) {
+		began := time.Now()
+		err := all[0].Close()
+		if took := time.Since(began); err == nil || took > 4*fleet.DefaultPatience {
+			w.Errorf("Close returned %v after %v", err, took)
+		}
+		time.Sleep(time.Minute)
 	})
 }

@@ -123,7 +123,7 @@ type Config[T any] struct {
 	// Ping, if set, reports whether this replica reaches the store that all replicas share.
 	// It runs every 2 s, and ctx is cancelled after 5 s. If no call has succeeded for 5 s
 	// while those of another replica do, this replica hands its tenants on until one succeeds.
-	// A cancelled Run then gets only Patience to return. A worker can ping its broker.
+	// A worker can ping its broker.
 	// Package service also fails it while the replica's own disk has failed.
 	Ping func(ctx context.Context) error
 

@@ -187,7 +187,7 @@ func (s *Tenants[T]) Wait() error {
 		s.mu.Unlock()
 		select {
 		case <-done:
-		case <-time.After(left):
+		case <-time.After(min(left, s.limits.stopWait)):
 		}
 		s.mu.Lock()
 	}

@@ -66,7 +66,7 @@ func (r *run) stop(patience time.Duration) bool {
 	return r.call.WaitFor(patience)
 }
 
-// runStopTime is the least time that a healthy replica gives a cancelled Run.
+// runStopTime is the least time that a cancelled Run gets to return.
 const runStopTime = time.Minute
 
 // awaitRun waits for a cancelled Run. The lease is renewed meanwhile, so that no other replica
@@ -75,11 +75,16 @@ func (s *Tenants[T]) awaitRun(r *record[T], p *tenancy[T]) {
 	limit := max(runStopTime, s.Grace+s.Work.Patience)
 	s.mu.Lock()
 	s.runsDue = time.Now().Add(limit)
-	if s.lacksStore() {
-		limit = s.Work.Patience // the work cannot succeed here
+	s.stoppingRuns++
+	s.mu.Unlock()
+	returned := p.run.call.WaitFor(limit)
+	s.mu.Lock()
+	s.stoppingRuns--
+	if s.stoppingRuns == 0 {
+		s.runsDue = time.Now()
 	}
 	s.mu.Unlock()
-	if !p.run.call.WaitFor(limit) {
+	if !returned {
 		s.timedOut(r, p, "Run")
 		<-p.run.call.Returned
 	}

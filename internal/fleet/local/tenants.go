@@ -120,6 +120,7 @@ type Tenants[T any] struct {
 	refusals         uint64       // requests that got ErrFull
 	started          bool
 	leftAt           time.Time // when the replica began to leave
+	stoppingRuns     int       // calls of awaitRun that still renew their lease
 	runsDue          time.Time // by when every cancelled Run has returned or lost its lease
 }
 
