@@ -177,6 +177,19 @@ func TestRestartOfAllReplicasChangesAFixedList(t *testing.T) {
 	})
 }
 
+func TestNameOfAFixedListStaysBesideAPolledList(t *testing.T) {
+	inWorld(t, 1, 4, asIs, func(w *world, _ []*replica) {
+		w.change = func(c *fleet.Config[*book]) { c.Tenants = fleet.Fixed(append(slices.Clone(w.names), "extra")...) }
+		w.join("fixed")
+		time.Sleep(5 * time.Minute)
+		opens := w.count()
+		time.Sleep(5 * time.Minute)
+		if w.total() != 5 || w.count() != opens {
+			w.Errorf("%d tenants are served, and %d were opened at rest", w.total(), w.count()-opens)
+		}
+	})
+}
+
 func TestNewNameThatFailsIsReportedAndNotRetired(t *testing.T) {
 	inRollout(t, numbered(0, 6), func(r *rollout) {
 		r.world.mu.Lock()

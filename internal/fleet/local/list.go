@@ -48,7 +48,7 @@ func (s *Tenants[T]) listKeys() (keys []string) {
 	}
 	for _, name := range s.Fixed.Names {
 		t := s.table.Lookup(name)
-		if t == nil && state.IsTenant(name) || t != nil && (t.Epoch == 0 || t.Retired || len(t.Barred) > 0) {
+		if t == nil && state.IsTenant(name) || t != nil && t.NeedsListing(s.table.Peer(s.Me)) {
 			keys = append(keys, s.keys.Listed(s.Me, name))
 		}
 	}

@@ -23,3 +23,9 @@ func (t *Table) ListsDiffer(digest string) bool {
 func (t *Tenant) Announced() bool {
 	return slices.ContainsFunc(t.Listers, func(p *Peer) bool { return p.Runs() && !p.Leaving })
 }
+
+// NeedsListing reports whether a replica that lists the tenant must hold a listed key while the
+// lists differ. It keeps one that it has, or a planner that polls would retire the tenant again.
+func (t *Tenant) NeedsListing(by *Peer) bool {
+	return t.Epoch == 0 || t.Retired || len(t.Barred) > 0 || slices.Contains(t.Listers, by)
+}
