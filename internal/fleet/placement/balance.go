@@ -18,6 +18,10 @@ func (p *planning) even() {
 			p.now[t.At] -= t.Weight
 		}
 	}
+	fullest, emptiest := p.extremes()
+	if p.load[fullest]-p.load[emptiest] <= 1 {
+		return
+	}
 	movable := p.movable()
 	total := int64(0)
 	for _, i := range p.targets {
