@@ -41,7 +41,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} found another cluster with its name, so keys can have two owners"
-          todo: "Its status names the address. Stop the replicas of one cluster, and empty their directories."
+          todo: "Its status names the address. Delete no data before you know which environment that is. See docs/operations/troubleshooting.md."
       - alert: TenureSeatsVacant
         expr: max by (job) (tenure_seats_held) < min by (job) (tenure_seats)
         for: 5m
