@@ -26,7 +26,7 @@ func (t *attempt) holdForDelivery(ctx context.Context) (held bool, err error) {
 	case !t.traits.readEpochs:
 		t.held.err = inapplicable("that needs the epoch in the responses to reads")
 	case holds.unrelayed:
-		t.held.err = inapplicable("that needs a store behind --relay or Config.Relays")
+		t.held.err = inapplicable("that needs the fault partition, and a store behind --relay or Config.Relays")
 	case holds.unsuited != nil && !holds.succeeded[inRelay] && !t.mayElect(): // an election can have misled late-write
 		t.held.err = holds.unsuited
 	default:

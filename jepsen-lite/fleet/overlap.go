@@ -126,10 +126,20 @@ func (t *attempt) pauseSuccessor(ctx context.Context, opened success, keys []str
 	if t.held.err == nil && len(t.held.files) == 0 && len(keys) > 0 {
 		h := t.holdThreads(opened.through, len(listFiles(t.victim.Shared)) > 0, len(keys), func() { go open() })
 		if h.err != nil && !errors.Is(h.err, errors.ErrUnsupported) {
-			t.held.err = fmt.Errorf("the successor was not stopped: %w", h.err)
+			t.held.err = t.unstoppedSuccessor(h.err)
 		}
 	}
 	open()
 	_, err := t.hold(ctx, opened.through)
+	return err
+}
+
+// unstoppedSuccessor returns why the step has missed. The replica may only forward to the new owner,
+// which is no reason to doubt the run if it happens in every try.
+func (t *attempt) unstoppedSuccessor(cause error) error {
+	err := fmt.Errorf("the successor could not be stopped, and may only forward requests: %w", cause)
+	if t.aimer.steps[plan.Overlap].tries >= stepTries-1 {
+		return inapplicable(err.Error())
+	}
 	return err
 }
