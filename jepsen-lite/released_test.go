@@ -54,7 +54,7 @@ func TestReleasedPlansOpenWhole(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if p.Arena == plan.Fleet && filepath.Base(path) != "service.json" { // it lists its keys
+		if p.Arena == plan.Fleet && !strings.HasPrefix(filepath.Base(path), "service") { // it lists its keys
 			text = []byte(strings.NewReplacer(`"kill"`, `"kill-holder"`, `"pause"`, `"pause-holder"`).Replace(string(text)))
 			if !slices.Equal(p.Names, []string{"k1", "k2", "k3", "k4"}) {
 				t.Errorf("keys %q, want k1 to k4", p.Names)

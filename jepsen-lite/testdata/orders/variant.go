@@ -18,7 +18,7 @@ import (
 )
 
 var (
-	retries   = flag.Bool("retry", false, "retry a failed write for 20 s, also after its client has left")
+	retries   = flag.Bool("retry", false, "retry a failed write for up to 10 s, also after its client has left")
 	hasOutbox = flag.Bool("outbox", false, "record each write on disk, and replay the unfinished ones after a restart")
 )
 
@@ -44,9 +44,9 @@ func (a *app) persistent(next http.Handler) http.Handler {
 	_ = os.MkdirAll(outbox, 0o755) // the first write reports a failure
 	entries, _ := os.ReadDir(outbox)
 	go func() {
-		for _, entry := range entries {
+		for _, entry := range slices.Backward(entries) {
 			path, _ := url.PathUnescape(entry.Name())
-			if retry(next, httptest.NewRequest(http.MethodPost, path, http.NoBody)).Code == http.StatusOK {
+			if retry(next, path).Code == http.StatusOK {
 				_ = os.Remove(filepath.Join(outbox, entry.Name())) // otherwise it is replayed again
 			}
 		}
@@ -64,10 +64,9 @@ func (a *app) persistent(next http.Handler) http.Handler {
 			}
 		}
 		response := httptest.NewRecorder()
-		if *retries {
-			response = retry(next, r)
-		} else {
-			next.ServeHTTP(response, r)
+		next.ServeHTTP(response, r)
+		if *retries && response.Code != http.StatusOK {
+			response = retry(next, r.URL.Path)
 		}
 		if response.Code == http.StatusOK {
 			_ = os.Remove(entry)
@@ -78,16 +77,24 @@ func (a *app) persistent(next http.Handler) http.Handler {
 	})
 }
 
-func retry(next http.Handler, r *http.Request) *httptest.ResponseRecorder {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), 20*time.Second)
+// retrying limits the concurrent retries, which would otherwise overload the service during a fault.
+var retrying = make(chan struct{}, 8)
+
+func retry(next http.Handler, path string) *httptest.ResponseRecorder {
+	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
-	for {
-		response, again := httptest.NewRecorder(), r.Clone(ctx)
-		again.Body = http.NoBody
-		next.ServeHTTP(response, again)
-		if response.Code == http.StatusOK || ctx.Err() != nil {
-			return response
-		}
-		time.Sleep(200 * time.Millisecond)
+	response := httptest.NewRecorder()
+	response.Code = http.StatusServiceUnavailable
+	select {
+	case retrying <- struct{}{}:
+		defer func() { <-retrying }()
+	default:
+		return response
 	}
+	for response.Code != http.StatusOK && ctx.Err() == nil {
+		time.Sleep(300 * time.Millisecond)
+		response = httptest.NewRecorder()
+		next.ServeHTTP(response, httptest.NewRequestWithContext(ctx, http.MethodPost, path, nil))
+	}
+	return response
 }
