@@ -29,9 +29,6 @@ jobs:
       - name: Allow user namespaces, which Chromium's sandbox and some tests need
         if: runner.environment == 'github-hosted'
         run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
-      - name: Free disk space, because .ci/checks/memory needs 15 GB and a hosted runner promises 14
-        if: runner.environment == 'github-hosted' && inputs.part == 'deployments'
-        run: sudo rm -rf /usr/local/lib/android /usr/share/dotnet /usr/local/.ghcup
       - name: ${{ inputs.script }} ${{ inputs.part }}
         env:
           SCRIPT: ${{ inputs.script }}
