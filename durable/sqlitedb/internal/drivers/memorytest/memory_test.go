@@ -26,12 +26,13 @@ import (
 	"example.com/tenure/internal/freeport"
 )
 
-const limit = 1 << 30
-
+// Each tenant opens up to six times, so their number determines the test's duration. The default
+// numbers need far more than the limit, unless the replica frees caches and closes tenants.
 var (
 	kinds  = []string{"modernc", "mattn", "sdk"}
-	large  = flag.Int("large", 2000, "the number of tenants of 2 MiB")
-	small  = flag.Int("small", 20_000, "the number of tenants with one row")
+	limit  = flag.Int("mib", 256, "the memory limit in MiB for the small tenants; the large ones get twice as much")
+	large  = flag.Int("large", 400, "the number of tenants of 2 MiB")
+	small  = flag.Int("small", 2000, "the number of tenants with one row")
 	client = &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 64}}
 )
 
@@ -75,10 +76,12 @@ type replica struct {
 	addr, group string
 	cmd         *exec.Cmd
 	stop        func()
+	peak        int // the most memory that it has used, in MiB
 }
 
-// newGroup creates a cgroup with the limit and without swap.
-func newGroup(t *testing.T) string {
+// newGroup creates a cgroup with a limit and without swap.
+func newGroup(t *testing.T, mib int) string {
+	limit := mib << 20
 	parent, settings := "/sys/fs/cgroup", [][2]string{{"memory.max", fmt.Sprint(limit)}, {"memory.swap.max", "0"}}
 	if v1 := regexp.MustCompile(`:memory:(.*)`).FindStringSubmatch(read(t, "/proc/self/cgroup")); v1 != nil {
 		parent = filepath.Join(parent, "memory", v1[1])
@@ -101,8 +104,8 @@ func newGroup(t *testing.T) string {
 }
 
 // start runs a replica on the data in dir. Its node's address must stay the same.
-func start(t *testing.T, kind, dir string, addrs []string, extra ...string) *replica {
-	r := &replica{T: t, addr: addrs[0], group: newGroup(t)}
+func start(t *testing.T, kind, dir string, mib int, addrs []string, extra ...string) *replica {
+	r := &replica{T: t, addr: addrs[0], group: newGroup(t, mib)}
 	args := append([]string{"--id", "r1", "--data", dir, "--http", addrs[0], "--admin", addrs[1], "--peers", "r1=" + addrs[2]}, extra...)
 	if kind == "sdk" {
 		args = append(append([]string{os.Getenv("TENURE"), "host", "memory", "--route", "/{tenant}/"}, args...), "--", "node", os.Getenv("SDK_APP"))
@@ -158,6 +161,7 @@ func (r *replica) used() int {
 
 // each visits every tenant once, and stops the test at the first failure. It repeats no request.
 func (r *replica) each(what string, tenants, clients int, visit func(url string) error) {
+	began := time.Now()
 	var next, peak atomic.Int64
 	var running sync.WaitGroup
 	for range clients {
@@ -173,7 +177,8 @@ func (r *replica) each(what string, tenants, clients int, visit func(url string)
 		})
 	}
 	running.Wait()
-	r.Logf("%s %d tenants with %d clients: at most %d MiB", what, tenants, clients, peak.Load()>>20)
+	r.Logf("%s %d tenants with %d clients in %v: at most %d MiB", what, tenants, clients, time.Since(began).Round(time.Second), peak.Load()>>20)
+	r.peak = max(r.peak, int(peak.Load()>>20))
 	if r.Failed() {
 		r.FailNow()
 	}
@@ -199,19 +204,23 @@ func (r *replica) readAll(tenants, rows, clients int) {
 	})
 }
 
+// A running request cannot free its memory, and 32 of them on large tenants exhaust 256 MiB with the SDK.
 func TestStaysWithinItsMemory(t *testing.T) {
-	for name, c := range map[string]struct{ tenants, rows int }{"large": {*large, 2048}, "small": {*small, 1}} {
+	for name, c := range map[string]struct{ tenants, rows, mib int }{"large": {*large, 2048, 2 * *limit}, "small": {*small, 1, *limit}} {
 		t.Run(name, func(t *testing.T) {
 			dir, addrs, filled := t.TempDir(), freeAddrs(t), false
 			for _, kind := range kinds {
 				t.Run(kind, func(t *testing.T) {
-					r := start(t, kind, dir, addrs)
+					r := start(t, kind, dir, c.mib, addrs)
 					if !filled {
 						r.fill(c.tenants, c.rows)
 						filled = true
 					}
 					r.readAll(c.tenants, c.rows, 1)
 					r.readAll(c.tenants, c.rows, 32)
+					if 100*r.peak < 45*c.mib { // a replica begins to economize at 50%
+						t.Errorf("the tenants took only %d of %d MiB, which tests nothing; raise -%s", r.peak, c.mib, name)
+					}
 				})
 			}
 		})
@@ -220,15 +229,16 @@ func TestStaysWithinItsMemory(t *testing.T) {
 
 // TestCostOfATenant measures the figures in docs/operations/monitoring.md.
 func TestCostOfATenant(t *testing.T) {
+	const roomy = 1024 // MiB
 	for name, c := range map[string]struct{ tenants, rows int }{"large": {150, 2048}, "small": {1000, 1}} {
 		dir, addrs := t.TempDir(), freeAddrs(t)
-		r := start(t, kinds[0], dir, addrs)
+		r := start(t, kinds[0], dir, roomy, addrs)
 		r.fill(c.tenants, c.rows)
 		r.stop()
 		for _, kind := range kinds {
 			t.Run(name+"/"+kind, func(t *testing.T) {
 				const warmUp = 30
-				r := start(t, kind, dir, addrs, "--max-open", fmt.Sprint(c.tenants))
+				r := start(t, kind, dir, roomy, addrs, "--max-open", fmt.Sprint(c.tenants))
 				r.readAll(warmUp, c.rows, 1)
 				memory, files := r.used(), r.descriptors()
 				r.readAll(c.tenants, c.rows, 1)
