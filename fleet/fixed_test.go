@@ -165,16 +165,18 @@ func TestCanaryWithAnotherFixedList(t *testing.T) {
 }
 
 func TestRestartOfAllReplicasChangesAFixedList(t *testing.T) {
-	inRollout(t, numbered(0, 12), func(r *rollout) {
-		for _, old := range slices.Clone(r.running) {
-			r.remove(old, (*replica).leave)
-		}
-		for range 3 {
-			r.add(numbered(6, 18))
-		}
-		time.Sleep(5 * time.Second)
-		r.consumes("after the restart", numbered(6, 18))
-	})
+	for name, stop := range map[string]func(*replica){"after a drain": (*replica).leave, "after a crash": (*replica).kill} {
+		inRollout(t, numbered(0, 12), func(r *rollout) {
+			for _, old := range slices.Clone(r.running) {
+				r.remove(old, stop)
+			}
+			for range 3 {
+				r.add(numbered(6, 18))
+			}
+			time.Sleep(holder.DefaultTTL + 5*time.Second)
+			r.consumes(name, numbered(6, 18))
+		})
+	}
 }
 
 func TestNameOfAFixedListStaysBesideAPolledList(t *testing.T) {
