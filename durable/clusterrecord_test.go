@@ -1,11 +1,14 @@
 package durable_test
 
 import (
+	"context"
 	"errors"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"example.com/tenure/durable"
 	"example.com/tenure/durable/internal/scenario"
@@ -60,4 +63,23 @@ func TestClusterRecord(t *testing.T) {
 	if _, err := slot.Read(ctx); !errors.Is(err, durable.ErrWrongStore) {
 		t.Errorf("without the volume: %v", err)
 	}
+}
+
+// A cancelled call loses its connection, and a slow server may give the reader no other in time.
+func TestSlowReadOfTheClusterRecordIsNotCancelled(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newRemote()
+		slot := clusterrecord.SlotOf(durable.New(b))
+		must(t, slot.Swap(t.Context(), nil, []byte(`{"n":1}`)))
+		slow := true
+		b.inject(func(ctx context.Context, _ string, call func() error) error {
+			if slow {
+				slow = false
+				must(t, wait(ctx, 12*time.Second))
+			}
+			return call()
+		})
+		_, err := slot.Read(t.Context())
+		must(t, err)
+	})
 }

@@ -8,6 +8,8 @@
 //	defer r.Close()
 //	ctx, unlock, err := r.Locks().Lock(ctx, "reports/2026-12")
 //
+// examples/locktls is a whole program, which also shows how to build the TLS settings.
+//
 // An operator creates the cluster once with 'tenure init'. For fixed voters, set Node.Peers instead
 // of [Voters]. To make an existing service a fleet, which places tenants and routes their requests,
 // use package [example.com/tenure/service].
