@@ -47,7 +47,7 @@ func (a *advisor) noLeader() string {
 		}
 	}
 	if clusters := a.peers.candidates(found); known.ClusterID == "" && len(clusters) > 1 {
-		return fmt.Sprintf("the seeds lead to %s under the name %q, so this replica joins none: %s", describeClusters(clusters), a.cfg.Name, separateEnvironments)
+		return fmt.Sprintf("found %s under the name %q, so this replica joins none: %s", describeClusters(clusters), a.cfg.Name, separateEnvironments)
 	}
 	if _, problem := a.store.status(); problem != "" {
 		return problem

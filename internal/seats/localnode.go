@@ -62,9 +62,9 @@ func (n *localNode) resume(ctx context.Context) (err error) {
 		return err
 	}
 	n.view.Resume(n.saved)
-	n.store.followBriefly(ctx)
 	if HasNode(n.cfg.Node.Dir) {
 		n.mayBeListed.Store(true)
+		n.store.followBriefly(ctx)
 		n.peers.survey(ctx, everyone)
 	}
 	err = n.openOrReplace(ctx)

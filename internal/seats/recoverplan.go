@@ -84,6 +84,10 @@ func planRecovery(req httpapi.RecoverRequest, found survey, m mandate) (p recove
 	if err := m.checkLeaders(req.OldCluster, found.replicas); err != nil {
 		return p, err
 	}
+	if m.automatic() { // a cluster with another store says nothing about this one's TTL
+		all := found.replicas
+		found.replicas = slices.DeleteFunc(slices.Clone(all), func(s httpapi.Status) bool { return m.isStranger(s, req.OldCluster, all) })
+	}
 	p.old, err = lostCluster(req.OldCluster, found.replicas)
 	if err != nil {
 		return p, err

@@ -11,11 +11,11 @@ import (
 
 // separateEnvironments is the advice for two clusters with one name. A replica cannot know which of
 // them is its environment's, so it never advises deleting data.
-const separateEnvironments = "if one belongs to another environment, keep all data directories, take its address out of the seeds, and give each environment its own name or CA; " +
-	"otherwise stop the replicas of one cluster permanently"
+const separateEnvironments = "if one belongs to another environment, keep all data directories, check the seeds and the store, and give each environment its own name or CA; " +
+	"if both addresses are this environment's, stop the replicas that are in the wrong cluster"
 
 // newestClusters returns the clusters that the replicas know and that no known cluster has replaced.
-// It has one replica for each ID.
+// It has the last replica that knows each.
 func newestClusters(replicas []httpapi.Status) map[string]httpapi.Status {
 	newest := make(map[string]httpapi.Status)
 	for _, s := range replicas {
@@ -49,8 +49,7 @@ func (m mandate) isStranger(s httpapi.Status, stated string, replicas []httpapi.
 	unrelated := slices.ContainsFunc(replicas, func(lost httpapi.Status) bool {
 		return knowsCluster(lost) && lost.Seats.ClusterID == stated && !related(lost.Seats.Lineage, s.Seats.Lineage)
 	})
-	hasOwnStore := s.Seats.Recorded == s.Seats.ClusterID
-	return knowsCluster(s) && unrelated && s.Seats.ClusterID != m.recorded && (hasOwnStore || !m.automatic())
+	return knowsCluster(s) && unrelated && s.Seats.ClusterID != m.recorded && (isRecorded(s) || !m.automatic())
 }
 
 // checkLeaders refuses a recovery while a cluster has a leader, unless that cluster is a stranger.
@@ -72,16 +71,30 @@ func (m mandate) checkLeaders(stated string, replicas []httpapi.Status) error {
 	return refuse("replica %s has heard from a leader of cluster %s in the last %v, so nothing was changed", replicas[i].ID, replicas[i].Seats.ClusterID, staleAfter)
 }
 
-// candidates returns the clusters in a survey that a replica without one could join.
+// candidates returns the clusters in a survey that a replica without one could join. The store's
+// record counts too, if another store records one of them.
 func (p *surveyor) candidates(found survey) map[string]httpapi.Status {
-	return newestClusters(slices.DeleteFunc(slices.Concat(found.replicas, found.late), func(s httpapi.Status) bool {
+	replicas := slices.Concat(found.replicas, found.late)
+	if slices.ContainsFunc(replicas, isRecorded) {
+		replicas = append(replicas, p.store.watched().record.asReplica())
+	}
+	slices.Reverse(replicas) // a seed responds before the voters that it names, and the advice needs its address
+	return newestClusters(slices.DeleteFunc(replicas, func(s httpapi.Status) bool {
 		return s.Seats.ClusterID == p.cfg.Node.AbandonedRestore
 	}))
+}
+
+// isRecorded reports whether a replica's own store names its cluster.
+func isRecorded(s httpapi.Status) bool {
+	return knowsCluster(s) && s.Seats.Recorded == s.Seats.ClusterID
 }
 
 // chooseFirst gives a replica its first cluster if a whole survey has found only one. A seed can
 // list an address that another environment has received since.
 func (p *surveyor) chooseFirst(found survey) {
+	if watch := p.store.watched(); p.cfg.recorded() && watch.ended.IsZero() && watch.failure == nil {
+		return // the first read of the record is still running
+	}
 	clusters := p.candidates(found)
 	for _, s := range found.replicas {
 		if _, ok := clusters[s.Seats.ClusterID]; ok && len(clusters) == 1 {

@@ -65,6 +65,7 @@ func TestReplicaJoinsNoneOfTwoClusters(t *testing.T) {
 				l.Fatalf("the replica has joined %s", joined)
 			}
 			l.namesBoth(fresh.Ready(), voter, stranger)
+			l.refused(fresh.Ready(), " at "+voter.cfg.Node.Advertise)
 			l.namesBoth(errors.New(l.logged()), voter, stranger)
 
 			l.kill(stranger)
@@ -113,6 +114,27 @@ func TestRecordChoosesBetweenTwoClusters(t *testing.T) {
 		fresh := l.launchMany(1)[0]
 		time.Sleep(complainAfter)
 		l.namesBoth(fresh.Ready(), l.running[0], stranger)
+		l.recovered(old, serveAgain)
+	})
+}
+
+// The replacements find only the stranger. They cannot know whether their seeds or their store is wrong.
+func TestReplacementsJoinNoClusterOfAnotherStore(t *testing.T) {
+	simulateWithStore(t, func(l storeLab) {
+		old := l.deploy(1)
+		dead := l.running[0]
+		l.kill(dead)
+		stranger := l.startStranger(dead, new(memoryStore))
+		l.store.set(func() { l.store.readDelay = 2 * time.Second })
+		fresh := l.launchMany(1)[0]
+		time.Sleep(complainAfter)
+		l.store.set(func() { l.store.readDelay = 0 })
+		time.Sleep(serveAgain)
+		l.namesBoth(fresh.Ready(), dead, stranger)
+		if joined := fresh.Lineage().ClusterID; joined != "" {
+			l.Errorf("the replica has joined %s", joined)
+		}
+		l.kill(stranger)
 		l.recovered(old, serveAgain)
 	})
 }
