@@ -74,16 +74,19 @@ func TestPermitOfThePreviousReleaseIsInferred(t *testing.T) {
 	}
 }
 
-// A oneConnection is a store that admits no new connection. A cancelled read loses the existing one.
+// A oneConnection is a store that admits no new connection. A read retries until the existing
+// one is free, and loses it if it is cancelled.
 type oneConnection struct {
 	storeView
 	inUse *atomic.Bool
 }
 
 func (c oneConnection) Read(ctx context.Context) ([]byte, error) {
-	if c.inUse.Swap(true) {
-		<-ctx.Done()
-		return nil, ctx.Err()
+	for c.inUse.Swap(true) {
+		sleep(ctx, 70*time.Millisecond)
+		if ctx.Err() != nil {
+			return nil, ctx.Err()
+		}
 	}
 	stored, err := c.storeView.Read(ctx)
 	c.inUse.Store(err != nil)

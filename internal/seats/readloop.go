@@ -24,10 +24,12 @@ type readLoop struct {
 	store *recordStore
 	conn  *connection
 
-	began        time.Time
+	began time.Time
+	// waiting is cancelled when the patient read returns. That ends a quick read, which could
+	// otherwise take the free connection, and lose it at its deadline.
+	waiting      context.Context
 	waitingSince time.Time
-	waiting      atomic.Bool  // the patient read is running
-	usual        atomic.Int64 // the duration of the previous one, or 0 if it has failed
+	usual        atomic.Int64 // the duration of the previous patient read, or 0 if it has failed
 }
 
 func (l *readLoop) run(ctx context.Context) {
@@ -46,18 +48,22 @@ func (l *readLoop) step(ctx context.Context) {
 		return
 	}
 	l.began = time.Now()
-	if l.waiting.Swap(true) {
+	if l.waiting != nil && l.waiting.Err() == nil {
 		if l.began.Sub(l.waitingSince) >= 2*time.Duration(l.usual.Load()) {
-			_ = l.read(ctx, quickReadTimeout) // the waiting read reports a failure
+			_ = l.read(l.waiting, quickReadTimeout) // the patient read reports a failure
 		}
 		return
 	}
+	waiting, returned := context.WithCancel(ctx)
+	l.waiting = waiting
 	l.waitingSince = l.began
-	l.life.start(l.readPatiently)
+	l.life.start(func(ctx context.Context) {
+		defer returned()
+		l.readPatiently(ctx)
+	})
 }
 
 func (l *readLoop) readPatiently(ctx context.Context) {
-	defer l.waiting.Store(false)
 	began := time.Now()
 	err := l.read(ctx, slowReadTimeout)
 	l.usual.Store(int64(time.Since(began)))
