@@ -390,3 +390,23 @@ func TestStreams(t *testing.T) {
 		}
 	}
 }
+
+func TestLongPollRunsAgainAfterAMove(t *testing.T) {
+	polling := make(chan struct{})
+	s := newSite(t, func(c call) int {
+		if c.control == "request" && c.at.id == "a" {
+			close(polling)
+			<-c.Context().Done()
+		}
+		return 0
+	})
+	a := s.start("a")
+	polled := make(chan result, 1)
+	go func() { polled <- a.send(t.Context(), "GET", "/notes/x", nil) }()
+	receive(t, polling)
+	s.start("b")
+	must(t, a.process.Signal(syscall.SIGTERM))
+	if got := receive(t, polled); got.status != http.StatusNoContent || got.header.Get("Replica") != "b" {
+		t.Errorf("got %+v", got)
+	}
+}

@@ -33,6 +33,7 @@ type rollout struct {
 	oldStore  *stallingStore
 	log       logBuffer
 	runs      atomic.Int32
+	transport http.RoundTripper // of the replica that is added next
 }
 
 // A plainHandler knows nothing of moves. at names its replica.
@@ -80,6 +81,7 @@ func inRollout(t *testing.T, proto string, serve plainHandler, test func(*rollou
 		protocols.SetUnencryptedHTTP2(proto == "HTTP2")
 		s.client = &http.Client{Transport: &http.Transport{DialContext: s.dial, Protocols: protocols}, Timeout: 5 * time.Minute}
 		t.Cleanup(func() { time.Sleep(2 * time.Minute) }) // lets connections finish closing
+		s.transport = &http.Transport{DialContext: s.dial}
 		s.old = s.own(s.add("old", s.oldStore, serve))
 		s.next = s.add("next", s.store, serve)
 		time.Sleep(time.Second)
@@ -94,7 +96,7 @@ func (s *rollout) dial(ctx context.Context, _, addr string) (net.Conn, error) {
 func (s *rollout) add(name string, cluster fleet.Cluster, serve plainHandler) *replica {
 	f := must(fleet.Join(s.Context(), fleet.Config[string]{
 		Name: "svc", Cluster: cluster, Replica: name, Addr: name + ":80", Clock: tenure.MonotonicClock(),
-		Transport: &http.Transport{DialContext: s.dial}, Logger: hclog.New(&hclog.LoggerOptions{Output: &s.log}),
+		Transport: s.transport, Logger: hclog.New(&hclog.LoggerOptions{Output: &s.log}),
 		Tenants: fleet.OnDemand(fleet.Demand{Idle: time.Minute}),
 		Open:    func(context.Context, string, *holder.Lease) (string, error) { return name, nil },
 	}))
@@ -331,6 +333,7 @@ func TestRepeatsAreLimited(t *testing.T) {
 		<-r.Context().Done()
 	}, func(s *rollout) {
 		current = s
+		s.next.Close() // or the tenant could reopen there
 		s.want(s.send("GET", s.old.url(), ""), "503 unavailable (may have been applied)")
 		if s.runs.Load() != 11 {
 			s.Errorf("%d runs, want 11", s.runs.Load())
@@ -367,6 +370,31 @@ func TestDrainedReplicaRedirectsALongPoll(t *testing.T) {
 		time.AfterFunc(time.Second, s.drain)
 		s.want(s.send("GET", "http://old:80//a%2Fb?since=1", ""), "error: ", "to http://old:80//a%2Fb?since=1")
 	})
+}
+
+// A lateCanceller is a transport whose response always wins the race with a cancellation.
+type lateCanceller struct{ http.RoundTripper }
+
+func (t lateCanceller) RoundTrip(r *http.Request) (*http.Response, error) {
+	return t.RoundTripper.RoundTrip(r.WithContext(context.WithoutCancel(r.Context())))
+}
+
+// A handler can react to a closing connection faster than the sender closes it.
+func TestResponseAfterTheSendersCancellationIsDropped(t *testing.T) {
+	for method, want := range map[string]string{"POST": "503 ", "PUT": "error: "} {
+		inRollout(t, "HTTP1", func(w http.ResponseWriter, r *http.Request, _ string) {
+			if r.Method == "PUT" {
+				flush("Content-Type", "text/csv")(w)
+			}
+			time.Sleep(31500 * time.Millisecond) // a drained sender has given up by then
+		}, func(s *rollout) {
+			s.transport = lateCanceller{s.transport}
+			entry := s.add("entry", s.store, nil)
+			time.Sleep(time.Second)
+			time.AfterFunc(time.Second, func() { _ = entry.Drain(s.Context()) })
+			s.want(s.send(method, entry.url(), ""), want)
+		})
+	}
 }
 
 func TestCloseNotify(t *testing.T) {

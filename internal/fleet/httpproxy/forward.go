@@ -99,6 +99,11 @@ func (a *attempt) run() (link.Outcome, error) {
 	a.mu.Lock()
 	a.returned = true
 	a.mu.Unlock()
+	if err == nil && a.ctx.Err() != nil && response.Header[headerUndone] == nil {
+		// The handler may have seen this cancellation, and responded before the connection closed.
+		_ = response.Body.Close()
+		err = a.ctx.Err()
+	}
 	if err != nil && a.cutOff && a.isRead() {
 		return a.redirect()
 	} else if err != nil && a.cutOff {

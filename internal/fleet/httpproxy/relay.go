@@ -119,7 +119,9 @@ func (a *attempt) stream(response *http.Response, buf []byte) error {
 				return err
 			}
 		}
-		if err == io.EOF {
+		if err == io.EOF && response.ContentLength < 0 {
+			return a.ctx.Err() // the handler may have ended its stream because of that
+		} else if err == io.EOF {
 			return nil
 		} else if err != nil {
 			return err
