@@ -135,10 +135,10 @@ func (t *attempt) pauseSuccessor(ctx context.Context, opened success, keys []str
 }
 
 // unstoppedSuccessor returns why the step has missed. The replica may only forward to the new owner,
-// which is no reason to doubt the run if it happens in every try.
+// which is worth one more try, but is no reason to doubt the run.
 func (t *attempt) unstoppedSuccessor(cause error) error {
 	err := fmt.Errorf("the successor could not be stopped, and may only forward requests: %w", cause)
-	if t.aimer.steps[plan.Overlap].tries >= stepTries-1 {
+	if t.aimer.steps[plan.Overlap].tries > 0 {
 		return inapplicable(err.Error())
 	}
 	return err
