@@ -40,8 +40,8 @@ func main() {
 	for ctx.Err() == nil && r.Err() == nil {
 		if err := report(ctx, r.Locks()); err != nil {
 			log.Print(err)
+			time.Sleep(time.Second)
 		}
-		time.Sleep(time.Second)
 	}
 	failure := r.Err()
 	if err := errors.Join(failure, r.Close()); err != nil {
@@ -60,5 +60,6 @@ func report(ctx context.Context, locks *lock.Locks) error {
 		return err
 	}
 	fmt.Println("process", os.Getpid(), "locked with token", token)
+	time.Sleep(time.Second) // your work
 	return nil
 }
