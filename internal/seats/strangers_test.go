@@ -51,6 +51,7 @@ func TestReplicaJoinsNoneOfTwoClusters(t *testing.T) {
 			l.settle(15 * time.Second)
 			voter := l.voters()[0]
 			stranger := l.startStranger(dead, nil)
+			l.running = append(l.running, stranger) // so that a failure stops it too
 			cfg := l.config()
 			cfg.Seeds = nil
 			for _, r := range []*replica{stranger, voter} {

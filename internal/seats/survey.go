@@ -96,6 +96,9 @@ func (p *surveyor) surveyFully(ctx context.Context) survey {
 }
 
 func (p *surveyor) surveyWithin(ctx context.Context, sample int, timeout time.Duration) survey {
+	if p.undecided() && len(p.candidates(p.lastSurvey())) > 1 { // a sample without either cluster would advise an init
+		sample = everyone
+	}
 	found := survey{unidentified: make(map[string]error), clocks: make(clocks)}
 	var mu sync.Mutex
 	var asking sync.WaitGroup
