@@ -33,7 +33,8 @@ type rollout struct {
 	oldStore  *stallingStore
 	log       logBuffer
 	runs      atomic.Int32
-	transport http.RoundTripper // of the replica that is added next
+	lease     atomic.Pointer[holder.Lease] // the newest
+	transport http.RoundTripper            // of the replica that is added next
 }
 
 // A plainHandler knows nothing of moves. at names its replica.
@@ -98,7 +99,10 @@ func (s *rollout) add(name string, cluster fleet.Cluster, serve plainHandler) *r
 		Name: "svc", Cluster: cluster, Replica: name, Addr: name + ":80", Clock: tenure.MonotonicClock(),
 		Transport: s.transport, Logger: hclog.New(&hclog.LoggerOptions{Output: &s.log}),
 		Tenants: fleet.OnDemand(fleet.Demand{Idle: time.Minute}),
-		Open:    func(context.Context, string, *holder.Lease) (string, error) { return name, nil },
+		Open: func(_ context.Context, _ string, lease *holder.Lease) (string, error) {
+			s.lease.Store(lease)
+			return name, nil
+		},
 	}))
 	server := &http.Server{WriteTimeout: 32 * time.Second, Protocols: new(http.Protocols), ErrorLog: log.New(&s.log, "", 0)}
 	server.Protocols.SetHTTP1(true)
@@ -357,9 +361,10 @@ func TestOnlyTheFleetsCancellationCounts(t *testing.T) {
 
 // The second check of a lease that has resumed passes.
 func TestCancellationByALeaseThatResumes(t *testing.T) {
-	inRollout(t, "HTTP1", untilCancelled(nothing, func(http.ResponseWriter) { time.Sleep(time.Second) }), func(s *rollout) {
+	inRollout(t, "HTTP1", untilCancelled(nothing, func(http.ResponseWriter) { time.Sleep(2 * time.Second) }), func(s *rollout) {
 		s.next.Close()
-		s.lapse()
+		until := time.Now().Add(s.lease.Load().Remaining() + 100*time.Millisecond)
+		s.oldStore.until.Store(&until)
 		s.want(s.send("POST", s.old.url(), ""), "503 ")
 	})
 }
