@@ -68,7 +68,7 @@ flags of run with a COMMAND:
   --replicas N     (default 3)
   --keys LIST      must hold no values (default k1 to k8, or fresh names if those hold values)
   --rate N         requests per second during random faults (default 100)
-  --duration D     about how long faults are injected (default 30s)
+  --duration D     about how long faults are injected (default 30s); scenarios can take longer
   --available D    limit for a takeover, and for recovery after the last fault (default 3 TTLs + 10s)
   --start-timeout D       limit for the service to start (default 1m, or 5s while it responds with 4xx)
   --faults LIST    of partition, slow, throttle, reset, half-open, kill, pause, rollout and command (default all)
