@@ -79,11 +79,13 @@ func (h *Holder) untilNext(now time.Duration) time.Duration {
 	if at, ok := h.deadlines.earliest(); ok {
 		wait = min(wait, at-now)
 	}
-	if len(h.leases) > 0 || h.warnings.pending() || h.unloggedClosings() > 0 {
-		wait = min(wait, h.instants.truncate(now+lookout, lookout)-now)
-	}
 	if at, ok := h.returns.next(); ok {
 		wait = min(wait, at-now)
+	}
+	watches := len(h.leases) > 0 || h.warnings.pending() || h.unloggedClosings() > 0
+	untilLookout := h.instants.truncate(now+lookout, lookout) - now
+	if watches && untilLookout+nap <= wait { // a later lookout would delay what is due by the nap
+		wait = untilLookout
 	}
 	return max(wait, nap)
 }
