@@ -128,7 +128,7 @@ func TestAddressesBeyondLoopback(t *testing.T) {
 		"--http 192.0.2.1:1":                    {"--http", "manual", "192.0.2.1"},
 		"--http :1 --peers r1=a.invalid:2":      {"--peers", "manual", "a.invalid"},
 		"--http 0.0.0.0:1":                      {"--http", "auto", "127.0.0.1"},
-		"--node-listen [::]:1":                  {"--node-listen", "auto", "127.0.0.1"},
+		"--node-listen [::]:7501":               {"--node-listen", "auto", "127.0.0.1"},
 		"--http 192.0.2.1:1 --bootstrap Auto":   {"--http", "auto", "192.0.2.1"},
 	} {
 		if _, err := resolved(strings.Fields(args)...); err == nil || !strings.Contains(err.Error(), "invalid "+want.flag) || !strings.Contains(err.Error(), "--tls-cert") {
