@@ -1,0 +1,1 @@
+// This file keeps the TypeScript SDK out of the Go module that users download.
