@@ -33,6 +33,7 @@ type rollout struct {
 	oldStore  *stallingStore
 	log       logBuffer
 	runs      atomic.Int32
+	drains    sync.WaitGroup
 	lease     atomic.Pointer[holder.Lease] // the newest
 	transport http.RoundTripper            // of the replica that is added next
 }
@@ -87,6 +88,7 @@ func inRollout(t *testing.T, proto string, serve plainHandler, test func(*rollou
 		s.next = s.add("next", s.store, serve)
 		time.Sleep(time.Second)
 		test(s)
+		s.drains.Wait() // a response can end before the drain that has ended it
 	})
 }
 
@@ -132,6 +134,8 @@ func (s *rollout) cordon() {
 }
 
 func (s *rollout) drain() {
+	s.drains.Add(1)
+	defer s.drains.Done()
 	if err := s.old.Drain(s.Context()); err != nil {
 		s.Error(err)
 	}
