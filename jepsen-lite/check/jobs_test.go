@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -111,8 +112,8 @@ func TestOverlapIsFollowedToItsEnd(t *testing.T) {
 	l.print("r1", 100, 8800, 50)
 	l.print("r2", 6020, 30000, 50)
 	j := l.judge(history.Terms{Period: 50 * ms})
-	if found := j.Violations(); len(found) != 1 || found[0].To-found[0].From < 2750*ms {
-		t.Errorf("want one overlap of 2.8 s, got %+v", found)
+	if found := j.Violations(); len(found) != 1 || !strings.Contains(found[0].Sentence, "from 6.020000s to at least 8.820000s") || found[0].To != 6250*ms {
+		t.Errorf("want one overlap of 2.8 s that is dated at its proof, got %+v", found)
 	}
 }
 

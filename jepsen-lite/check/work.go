@@ -84,7 +84,7 @@ func (f *Finding) secondWorker(terms *history.Terms, faults []history.Span, line
 			}
 			first, last := chain[0], chain[len(chain)-1]
 			f.violate(Violation{
-				Rule: "K1", Claim: ClaimA, Key: first.Key, From: first.T, To: last.T,
+				Rule: "K1", Claim: ClaimA, Key: first.Key, From: first.T, To: proof(chain).T,
 				Sentence: fmt.Sprintf("%s and %s both ran %s from %s to at least %s", a, b, first.Key, at(first.T), at(last.T)),
 				Amount:   fmt.Sprintf("their lines alternate %d times", len(chain)),
 			}, slices.Concat(chain[:2], chain[len(chain)-2:])...)
@@ -97,9 +97,6 @@ func (f *Finding) secondWorker(terms *history.Terms, faults []history.Span, line
 // rightly have changed its owner.
 func interleaved(lines []*history.Event, faults []history.Span, silence time.Duration) (chain []*history.Event) {
 	previous := make(map[string]*history.Event)
-	proven := func() bool {
-		return len(chain) >= alternations && chain[len(chain)-1].Sent-chain[0].T >= history.ShortestOverlap
-	}
 	for _, e := range lines {
 		restart := previous[e.Node] == nil || e.Sent-previous[e.Node].T > silence
 		previous[e.Node] = e
@@ -107,7 +104,7 @@ func interleaved(lines []*history.Event, faults []history.Span, silence time.Dur
 			faults = faults[1:]
 			restart = true
 		}
-		if restart && proven() {
+		if restart && proof(chain) != nil {
 			return chain
 		} else if restart {
 			chain = []*history.Event{e}
@@ -115,10 +112,20 @@ func interleaved(lines []*history.Event, faults []history.Span, silence time.Dur
 			chain = append(chain, e)
 		}
 	}
-	if !proven() {
+	if proof(chain) == nil {
 		return nil
 	}
 	return chain
+}
+
+// proof returns the line with which a chain first alternates often and long enough, or nil.
+func proof(chain []*history.Event) *history.Event {
+	for i, e := range chain {
+		if i+1 >= alternations && e.Sent-chain[0].T >= history.ShortestOverlap {
+			return e
+		}
+	}
+	return nil
 }
 
 // stoppedWork reports a key that had regular lines before the first fault, and has none at the end.
