@@ -114,6 +114,8 @@ func TestRecordChoosesBetweenTwoClusters(t *testing.T) {
 		l.lose(l.voters()[:2]...)
 		fresh := l.launchMany(1)[0]
 		time.Sleep(complainAfter)
+		// If the survivor votes, the replica has chosen its cluster, and asks only samples of the seeds.
+		l.until(complainAfter, "a survey with the stranger", func() bool { return strings.Contains(fmt.Sprint(fresh.Ready()), stranger.Lineage().ClusterID) })
 		l.namesBoth(fresh.Ready(), l.running[0], stranger)
 		l.recovered(old, serveAgain)
 	})
