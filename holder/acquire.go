@@ -463,7 +463,7 @@ func (h *Holder) makeLease(a *acquisition, g tenure.Grant, sentAt time.Duration)
 	h.newest.add(l, sentAt, &h.cadence)
 	due := h.newest.renewsAt
 	if h.sharesInstants() {
-		due = h.instants.afterAcquire(sentAt)
+		due = h.instants.afterAcquire(sentAt, due)
 	}
 	if h.renewals.set(&l.renewal, due) {
 		h.nudge()

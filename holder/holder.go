@@ -93,7 +93,8 @@ func start(cfg Config, dialer dialer) (*Holder, error) {
 	if err := owners.Begin(h.owner, cfg.Margin); err != nil {
 		h.log.Warn("cannot record the owner; after a crash its leases must expire", "owner", h.owner, "error", err)
 	}
-	h.instants = newSharedInstants(h.cadence.period, h.clock.Now(), time.Now())
+	// The last beat is left for the response, because the lifeline repeats a renewal after a whole period.
+	h.instants = newSharedInstants(h.cadence.period-h.cadence.beat, h.clock.Now(), time.Now())
 	h.life, h.end = context.WithCancelCause(context.Background())
 	if cfg.DisableLifeline {
 		dialer = nil

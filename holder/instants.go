@@ -1,6 +1,7 @@
 package holder
 
 import (
+	"math/bits"
 	"math/rand/v2"
 	"time"
 )
@@ -8,20 +9,26 @@ import (
 const (
 	// mostInstants is the largest number of shared instants in a period. It is a power of two.
 	mostInstants = 128
+	// Batches below smallBatch can all share one instant. Each doubling of the size doubles the least
+	// number of instants, so that a hundred holders need only one log entry at each of them.
+	smallBatch = 64
 	// A response that takes longer than crowdedAfter shows that too many renewals share an
 	// instant. One within roomyWithin shows that the instant could take twice as many.
 	crowdedAfter = 30 * time.Millisecond
 	roomyWithin  = crowdedAfter / 2
 	// split is the number of instants over which the holders of a crowded one spread.
 	split = 4
+	// spreadShare is the least fraction of the period, as a divisor, over which they spread. A stall
+	// puts many holders on one instant, and they must part quickly even if the spacing is small.
+	spreadShare = 16
 )
 
 // sharedInstants chooses when a holder with few leases renews them. Holders with the same period
 // choose among the same instants, so that their renewals share commits and wakeups.
 //
 // The instants are the multiples of a spacing on the wall clock. A holder cannot know how many
-// others there are, so the responses determine the spacing: quick ones double it, up to the
-// period, and slow ones divide it. The holder reads the wall clock only once. A clock that is wrong,
+// others there are, so the responses determine the spacing: quick ones double it,
+// and slow ones divide it. The holder reads the wall clock only once. A clock that is wrong,
 // or steps later, therefore only prevents the sharing. The holder's lock guards the fields.
 type sharedInstants struct {
 	period  time.Duration
@@ -38,22 +45,27 @@ func newSharedInstants(period, now time.Duration, wall time.Time) sharedInstants
 }
 
 // afterAcquire returns when a new lease is first renewed, which is with the others if possible.
-func (s *sharedInstants) afterAcquire(sentAt time.Duration) time.Duration {
+// Otherwise it is near the jittered time, which separates holders that have started together.
+func (s *sharedInstants) afterAcquire(sentAt, jittered time.Duration) time.Duration {
 	if s.next > sentAt && s.next <= sentAt+s.period {
 		return s.next
 	}
-	return s.choose(sentAt + s.period)
+	latest := max(jittered, sentAt+s.spacing)
+	return s.choose(min(latest, sentAt+s.period))
 }
 
-// afterRenewal returns when the leases of a successful request are due again.
-func (s *sharedInstants) afterRenewal(sentAt, took time.Duration) time.Duration {
+// afterRenewal returns when the leases of a successful request are due again. The response's
+// duration, took, excludes the time for which an idle leader lingers.
+func (s *sharedInstants) afterRenewal(leases int, sentAt, took time.Duration) time.Duration {
 	latest := sentAt + s.period
 	switch {
 	case took > crowdedAfter:
 		s.spacing = max(s.spacing/split, s.period/mostInstants)
-		latest -= s.spacing * rand.N[time.Duration](split)
+		choices := max(split, s.period/spreadShare/s.spacing)
+		latest -= s.spacing * rand.N(choices)
 	case took <= roomyWithin:
-		s.spacing = min(s.spacing*2, s.period)
+		widest := s.period >> bits.Len(uint(leases/smallBatch))
+		s.spacing = min(s.spacing*2, widest)
 	}
 	return s.choose(latest)
 }

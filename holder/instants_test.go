@@ -12,6 +12,9 @@ import (
 	"example.com/tenure/holder"
 )
 
+// sharedPeriod is the longest time between two renewals, of small holders and of large ones.
+const sharedPeriod = ttl / 3 * 15 / 16
+
 // smallHolders starts n holders with one lease each, one after the other during a period.
 func (b *bubble) smallHolders(n int) (leases []*holder.Lease) {
 	for i := range n {
@@ -59,8 +62,40 @@ func TestSmallHoldersRenewAtOneInstant(t *testing.T) {
 	inBubble(t, func(t *testing.T, b *bubble) {
 		b.smallHolders(20)
 		time.Sleep(4 * ttl)
-		if byInstant, total := b.renewalsDuring(4 * ttl); len(byInstant) != 12 || total != 12*20 {
+		if byInstant, total := b.renewalsDuring(12 * sharedPeriod); len(byInstant) != 12 || total != 12*20 {
 			t.Errorf("%d renewals at %d instants in 12 periods", total, len(byInstant))
+		}
+	})
+}
+
+func TestHoldersThatStartTogetherRenewApart(t *testing.T) {
+	inBubble(t, func(t *testing.T, b *bubble) {
+		for i := range 100 {
+			h := b.make(holder.Config{Replica: fmt.Sprint("small-", i), TTL: ttl, Margin: margin, Clock: tenure.MonotonicClock()})
+			if _, err := h.Acquire(t.Context(), h.Owner()); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if byInstant, total := b.renewalsDuring(sharedPeriod); len(byInstant) < 20 || total != 100 {
+			t.Errorf("%d first renewals at %d instants", total, len(byInstant))
+		}
+	})
+}
+
+func TestLargerBatchesKeepMoreInstants(t *testing.T) {
+	inBubble(t, func(t *testing.T, b *bubble) {
+		for i := range 40 {
+			h := b.make(holder.Config{Replica: fmt.Sprint("larger-", i), TTL: ttl, Margin: margin, Clock: tenure.MonotonicClock()})
+			var keys []string
+			for k := range 64 {
+				keys = append(keys, fmt.Sprint(i, "/", k))
+			}
+			h.AcquireMany(t.Context(), keys)
+			time.Sleep(sharedPeriod / 40)
+		}
+		time.Sleep(3 * ttl)
+		if byInstant, total := b.renewalsDuring(sharedPeriod); len(byInstant) != 2 || total != 40 {
+			t.Errorf("%d renewals at %d instants in a period", total, len(byInstant))
 		}
 	})
 }
@@ -72,7 +107,7 @@ func TestCrowdedInstantIsSplit(t *testing.T) {
 		time.Sleep(4 * ttl)
 		b.store.put(queueing(8 * time.Millisecond))
 		time.Sleep(6 * ttl)
-		byInstant, total := b.renewalsDuring(4 * ttl)
+		byInstant, total := b.renewalsDuring(12 * sharedPeriod)
 		if total > 12*holders*5/4 {
 			t.Errorf("%d renewals in 12 periods", total)
 		}
@@ -90,7 +125,7 @@ func TestOutageAtTheSharedInstantClosesNoGate(t *testing.T) {
 		leases := b.smallHolders(20)
 		time.Sleep(4 * ttl)
 		sent := b.store.sent(renew)
-		time.Sleep(time.Until(sent[len(sent)-1].at.Add(ttl/3 - time.Millisecond)))
+		time.Sleep(time.Until(sent[len(sent)-1].at.Add(sharedPeriod - time.Millisecond)))
 		b.store.put(silence)
 		time.AfterFunc(ttl/4, func() { b.store.put(nil) })
 		for range 200 {
@@ -114,9 +149,9 @@ func TestWrongWallClockDelaysNoRenewal(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			for range 2000 {
-				time.Sleep(ttl / 100)
-				if left := lease.Remaining(); left < ttl-margin-ttl/3-time.Millisecond {
+			for range 60 * 32 {
+				time.Sleep(sharedPeriod / 32)
+				if left := lease.Remaining(); left < ttl-margin-sharedPeriod-time.Millisecond {
 					t.Fatalf("at the rate %v, only %v remain", rate, left)
 				}
 			}

@@ -9,6 +9,7 @@ import (
 
 	"example.com/tenure"
 	"example.com/tenure/internal/congestion"
+	"example.com/tenure/internal/linger"
 	"example.com/tenure/internal/route"
 )
 
@@ -136,7 +137,7 @@ func (h *Holder) settle(batch []*Lease, renewed route.Renewed, sentAt time.Durat
 		if l.failures == 0 {
 			switch {
 			case shares && previous == nil:
-				next = h.instants.afterRenewal(sentAt, now-sentAt)
+				next = h.instants.afterRenewal(len(batch), sentAt, now-sentAt-linger.For(len(batch), h.cadence.ttl))
 			case !shares && (previous == nil || previous.cohort != l.cohort):
 				next = h.cadence.nextRenewal(sentAt)
 			}

@@ -38,6 +38,38 @@ func (s *site) startSingle() {
 	s.bootstrap("n1")
 }
 
+// An idle leader delays large batches of renewals, which their holders must not take for a crowded instant.
+func TestHoldersShareOneInstantPerPeriod(t *testing.T) {
+	for _, leases := range []int{1, 20} {
+		onSite(t, fmt.Sprint(leases), func(s *site) {
+			s.startSingle()
+			leader := s.nodes["n1"]
+			for i := range 10 {
+				h, err := holder.New(holder.Config{Store: leader, Replica: fmt.Sprint("r", i), Clock: tenure.MonotonicClock()})
+				s.must(err)
+				defer h.Close(s.Context())
+				for key := range leases {
+					_, err := h.Acquire(s.Context(), fmt.Sprint(i, "/", key))
+					s.must(err)
+				}
+				time.Sleep(300 * time.Millisecond)
+			}
+			time.Sleep(30 * time.Second)
+			instants := 0
+			for range 300 {
+				before := leader.Status().CommitIndex
+				time.Sleep(100 * time.Millisecond)
+				if leader.Status().CommitIndex > before {
+					instants++
+				}
+			}
+			if instants < 9 || instants > 10 {
+				s.Errorf("the leader committed at %d instants in 9.6 periods", instants)
+			}
+		})
+	}
+}
+
 // closable refuses new connections on request, as a node at its limit does. The
 // name "alias" leads to n1.
 type closable struct {

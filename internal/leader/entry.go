@@ -7,6 +7,7 @@ import (
 
 	"example.com/tenure"
 	"example.com/tenure/fsm"
+	"example.com/tenure/internal/linger"
 	"example.com/tenure/internal/machine"
 )
 
@@ -144,17 +145,9 @@ func (s *Sequencer) sort(req *Request) {
 // nobody waits for their answers: a hundred small entries a second would keep
 // three disks and the processors busy, where a few dozen larger ones do. Whatever
 // else arrives takes them along at once.
-const (
-	// lingerMost is how long a batch waits at most.
-	lingerMost = 40 * time.Millisecond
-	// lingerShare is what part of its shortest TTL a batch waits at most.
-	lingerShare = 250
-	// lingerBatch is the least number of renewals of a batch that waits. A lone
-	// one may be what somebody waits for.
-	lingerBatch = 16
-	// lingerQueue is how many commands make waiting for more pointless.
-	lingerQueue = maxCommands / 2
-)
+//
+// lingerQueue is how many commands make waiting for more pointless.
+const lingerQueue = maxCommands / 2
 
 // setPatience notes until when a request that has just joined the tenures may
 // wait. The least patient one decides for all.
@@ -167,17 +160,14 @@ func (s *Sequencer) setPatience(req *Request) {
 
 // patience returns how long a batch may wait for others.
 func patience(commands []fsm.Command) time.Duration {
-	if len(commands) < lingerBatch {
-		return 0
-	}
-	least := lingerMost
+	shortest := tenure.MaxTTL
 	for i := range commands {
 		if commands[i].Kind != fsm.Renew {
 			return 0
 		}
-		least = min(least, commands[i].TTL/lingerShare)
+		shortest = min(shortest, commands[i].TTL)
 	}
-	return least
+	return linger.For(len(commands), shortest)
 }
 
 // mayLinger reports whether all that there is to do may wait for more.

@@ -11,6 +11,7 @@ import (
 
 	"example.com/tenure"
 	"example.com/tenure/fsm"
+	"example.com/tenure/internal/linger"
 	"example.com/tenure/internal/machine"
 )
 
@@ -200,10 +201,10 @@ func TestBatchesOfRenewalsShareAnEntry(t *testing.T) {
 		entries int
 		took    time.Duration // for the first batch
 	}{
-		{"two batches", 100, time.Minute, func(*bench) {}, 1, lingerMost},
+		{"two batches", 100, time.Minute, func(*bench) {}, 1, linger.Max},
 		{"a short TTL", 100, 2500 * time.Millisecond, func(*bench) {}, 1, 10 * time.Millisecond},
 		{"an acquire takes them along", 100, time.Minute, func(b *bench) { b.must(acquire("k", "o", "1", time.Minute, 0)) }, 2, time.Millisecond},
-		{"few do not wait", lingerBatch - 1, time.Minute, func(*bench) {}, 2, 0},
+		{"few do not wait", linger.MinBatch - 1, time.Minute, func(*bench) {}, 2, 0},
 		{"enough do not wait", lingerQueue, time.Minute, func(*bench) {}, 2, 0},
 	} {
 		t.Run(c.name, func(t *testing.T) {

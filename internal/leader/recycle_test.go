@@ -5,6 +5,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"example.com/tenure/internal/linger"
 )
 
 // A caller can give up just as its request is done. End must then not read the results, which
@@ -24,7 +26,7 @@ func TestEndAfterRecycle(t *testing.T) {
 		if err := b.s.Submit(req); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(lingerMost)
+		time.Sleep(linger.Max)
 		synctest.Wait()
 		if left := b.s.End(req, context.Canceled); renewed != 128 || len(left) != 0 {
 			t.Errorf("%d tenures were renewed, and End returned %d results", renewed, len(left))

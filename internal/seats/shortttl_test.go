@@ -13,6 +13,7 @@ import (
 // find the next leader before their fences.
 func TestDeadLeaderClosesNoGateWithAShortTTL(t *testing.T) {
 	const ttl = 3 * time.Second
+	const period = ttl / 3 * 15 / 16
 	for _, early := range []time.Duration{time.Millisecond, 500 * time.Millisecond} {
 		t.Run(fmt.Sprint(early), func(t *testing.T) {
 			simulate(t, func(l *lab) {
@@ -29,7 +30,7 @@ func TestDeadLeaderClosesNoGateWithAShortTTL(t *testing.T) {
 				}
 				time.Sleep(3 * ttl)
 				sinceRenewal := ttl - ttl/10 - leases[0].Remaining()
-				time.Sleep(2*ttl/3 - sinceRenewal - early)
+				time.Sleep(2*period - sinceRenewal - early)
 				defer l.isolate(dead)()
 
 				least := ttl
