@@ -23,9 +23,21 @@ func (n *Node) stopAfter(err error) {
 // what a hung disk holds. It is safe to call again, and concurrently. The error
 // is that of closing the storage.
 func (n *Node) Close() error {
-	n.raft.HandOver()
+	if !n.allVotersStop() {
+		n.raft.HandOver()
+	}
 	n.life.Close()
 	return n.teardown()
+}
+
+// allVotersStop reports whether this replica stops after every voter has given up its seat. A handover
+// would then only wait for voters that have exited.
+func (n *Node) allVotersStop() bool {
+	if n.cfg.Keeper == nil {
+		return false
+	}
+	seats := n.cfg.Keeper.Seats()
+	return seats.Closing && len(seats.Holders) == 0
 }
 
 // Bounds of the steps of a shutdown. With those of package consensus and the two seconds of

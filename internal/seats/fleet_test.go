@@ -181,6 +181,28 @@ func TestReusedAddresses(t *testing.T) {
 	})
 }
 
+// The leader closes last, so a handover could only wait for voters that have exited.
+func TestLastLeaderStopsWithoutAHandover(t *testing.T) {
+	simulate(t, func(l *lab) {
+		l.create(3)
+		voters := l.voters()
+		for _, r := range voters {
+			r.stopWork()
+			r.holder.Close(l.Context())
+			r.HandOver()
+		}
+		waited := make(chan error)
+		go func() { waited <- voters[0].AwaitHandOver(l.Context()) }()
+		l.stop(voters[1:]...)
+		l.must(<-waited)
+		began := time.Now()
+		l.stop(voters[0])
+		if took := time.Since(began); took >= tick/2 {
+			l.Errorf("the leader took %v to stop", took)
+		}
+	})
+}
+
 func TestAllRestartWithNewNamesAndAddresses(t *testing.T) {
 	simulate(t, func(l *lab) {
 		l.create(4)

@@ -41,6 +41,7 @@ func (l *seatLoop) step(ctx context.Context) {
 	case take:
 		ask := tenure.Ask{Key: l.conn.keys[number], RequestID: rand.Text(), TTL: ttl}
 		l.noteGrant(number, l.conn.client.Acquire(ctx, tenure.AcquireRequest{Owner: now.self.owner(), Asks: []tenure.Ask{ask}}))
+		l.observe() // a restarted voter is then ready before the next tick
 	case displace:
 		l.noteGrant(number, l.release(ctx, number, tenure.Successor{Owner: now.self.owner(), RequestID: rand.Text(), TTL: ttl}))
 	case resign:

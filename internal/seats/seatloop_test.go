@@ -2,8 +2,31 @@ package seats
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 )
+
+func TestRestartedVoterIsReadyAsSoonAsItHasASeat(t *testing.T) {
+	simulate(t, func(l *lab) {
+		l.create(3)
+		old := l.running
+		l.stop(old...)
+		for _, r := range old {
+			l.start(r.cfg)
+		}
+		l.until(5*time.Second, "all have a seat", func() bool {
+			synctest.Wait()
+			seated := 0
+			for _, r := range l.running {
+				if table, _ := r.conn.seats(); table.seats(r.ID()) && r.local.state() == working {
+					l.must(r.Ready())
+					seated++
+				}
+			}
+			return seated == len(old)
+		})
+	})
+}
 
 func TestVotersRenewTheirSeatsTogether(t *testing.T) {
 	const periods, period = 10, 1400 * time.Millisecond
