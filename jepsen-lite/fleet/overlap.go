@@ -70,10 +70,15 @@ func (t *attempt) firstToOpen(owned []string) int {
 
 // missedOverlap returns why no write of the victim can have landed while its key was being opened, or nil.
 func (t *attempt) missedOverlap(owned []string) error {
-	if t.held.err == nil && len(owned) < 2 {
-		return inapplicable("the paused replica owned only one key. Use more --keys")
+	const fewKeys = "the paused replica owned too few keys. Use more --keys"
+	busy := func(key string) bool { return !slices.Contains(t.idle, key) }
+	switch {
+	case slices.ContainsFunc(owned[1:], busy):
+		return t.held.err
+	case len(t.keys) > 1 && t.aimer.steps[plan.Overlap].tries < stepTries-1:
+		return errors.New(fewKeys) // the successor has gained these keys, and is a better victim
 	}
-	return t.held.err
+	return cmp.Or[error](t.held.err, inapplicable(fewKeys))
 }
 
 // isVictims reports whether the victim seems to own a key. Other keys stall too if it was the leader.
