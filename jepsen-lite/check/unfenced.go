@@ -23,6 +23,9 @@ func (f *Finding) unfenced(c *copies, delivery *history.Event) {
 		return
 	}
 	for _, v := range after.Complete.Values.Without(before.Complete.Values, 1<<20) {
+		if delivery.Values.Has(v) { // another replica has sent it to the store
+			continue
+		}
 		w := c.writes[v]
 		if w == nil || w.Outcome == history.OK || w.Invoke.Node != delivery.Node || w.Call > before.Call || w.Answered() < delivery.Sent {
 			continue

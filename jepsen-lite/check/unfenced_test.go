@@ -22,13 +22,15 @@ const lateDelivery = `{"t":0,"kind":"run","terms":{"version":8,"seed":1,"arena":
 
 func TestLateWriteOfADeadOwner(t *testing.T) {
 	for name, c := range map[string]struct{ old, edited, want string }{
-		"the store accepts it":              {"", "", "W9"},
-		"the store refuses it":              {`,"values":"7"`, "", "valid"},
-		"it was stored before the takeover": {`"epoch":2`, `"epoch":2,"values":"7"`, "valid"},
-		"its sender may have restarted":     {`{"t":61,`, `{"t":81,`, "valid"},
-		"a forwarder may have retried it":   {`"id":1,"node":"r1"`, `"id":1,"node":"r3"`, "valid"},
-		"it had failed before the hold":     {`"sent":10`, `"sent":25`, "valid"},
-		"no successor had served the key":   {`"epoch":2`, `"epoch":1`, "valid"},
+		"the store accepts it":               {"", "", "W9"},
+		"the store refuses it":               {`,"values":"7"`, "", "valid"},
+		"it was stored before the takeover":  {`"epoch":2`, `"epoch":2,"values":"7"`, "valid"},
+		"its sender may have restarted":      {`{"t":61,`, `{"t":81,`, "valid"},
+		"a forwarder may have retried it":    {`"id":1,"node":"r1"`, `"id":1,"node":"r3"`, "valid"},
+		"it was forwarded, and then retried": {`"sent":10`, `"values":"7","sent":10`, "valid"},
+		"the others sent other writes":       {`"sent":10`, `"values":"6,8","sent":10`, "W9"},
+		"it had failed before the hold":      {`"sent":10`, `"sent":25`, "valid"},
+		"no successor had served the key":    {`"epoch":2`, `"epoch":1`, "valid"},
 	} {
 		h, err := history.Parse(strings.NewReader(strings.Replace(lateDelivery, c.old, c.edited, 1)))
 		if err != nil {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"example.com/tenure/jepsen-lite/history"
@@ -45,6 +46,7 @@ func (t *attempt) mayElect() bool { return t.cfg.Ports > 1 }
 // delivers its held writes. The successors then restart, so that they read the store again. The victim
 // stays down until that read, because it might replay the writes from its own disk.
 func (t *attempt) deliverLate(ctx context.Context, heldAt time.Duration) error {
+	sentByOthers := t.collectValues(links(names(t.others), t.held.at))
 	keys := t.keys
 	if t.held.certain && t.aimer.holds.succeeded[inRelay] { // these keys will move, so they are worth the full wait
 		keys = slices.Compact(slices.Sorted(slices.Values(t.held.keys)))
@@ -75,10 +77,32 @@ func (t *attempt) deliverLate(ctx context.Context, heldAt time.Duration) error {
 	for _, key := range moved {
 		wasHeld := !t.held.certain || slices.Contains(t.held.keys, key)
 		if wasHeld && served[key].Epoch > t.before[key] && reopened[key].Epoch > t.before[key] {
-			t.rec.write(history.Event{Kind: history.Note, F: history.Delivered, Node: t.victim.Name, Key: key, Epoch: t.before[key], Sent: heldAt, Until: deliveredAt})
+			t.rec.write(history.Event{
+				Kind: history.Note, F: history.Delivered, Node: t.victim.Name, Key: key, Epoch: t.before[key],
+				Sent: heldAt, Until: deliveredAt, Values: sentByOthers(),
+			})
 			missed = nil
 		}
 	}
 	t.aimer.steps.add(plan.Crash, missed)
 	return nil
+}
+
+// collectValues watches the links until the attempt ends. The function returns the values of writes
+// that have passed them. The victim may have forwarded a write to a replica that still retries it.
+func (t *attempt) collectValues(links []string) func() history.Set {
+	var mu sync.Mutex
+	var seen history.Set
+	t.watch(t.newTrap(), links, func(_ string, message []byte) {
+		mu.Lock()
+		defer mu.Unlock()
+		for _, value := range t.workload.valuesIn(message) {
+			seen.Add(value)
+		}
+	})
+	return func() history.Set {
+		mu.Lock()
+		defer mu.Unlock()
+		return slices.Clone(seen)
+	}
 }

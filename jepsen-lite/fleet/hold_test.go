@@ -126,6 +126,19 @@ func TestRelayHoldsTheWriteAmongOtherMessages(t *testing.T) {
 	}
 }
 
+// A replica can retry a write long after its client has given up.
+func TestValuesOfFinishedWritesAreCollected(t *testing.T) {
+	try, _ := relayedAttempt(t, "db")
+	sent := try.collectValues([]string{plan.Link("r1", "db")})
+	value := try.workload.(*requests).values.next("k")
+	if _, err := try.cfg.Adapter.Write(t.Context(), r1, "k", value); err != nil {
+		t.Fatal(err)
+	}
+	if got := sent(); !slices.Equal(got, history.SetOf(value)) {
+		t.Errorf("collected %v, want only %d", got, value)
+	}
+}
+
 func TestResponseToTheWriteIsHeld(t *testing.T) {
 	try, last := relayedAttempt(t, "db")
 	if _, err := try.holdResponses(t.Context(), true); err != nil {

@@ -36,6 +36,8 @@ func (*requests) close()          {}
 func (q *requests) keys() []string              { return q.cfg.Keys }
 func (q *requests) keyIn(message []byte) string { return q.values.keyIn(message) }
 
+func (q *requests) valuesIn(message []byte) []uint64 { return q.values.valuesIn(message) }
+
 func (q *requests) traits() traits {
 	return traits{lists: q.lists, epochs: q.epochs, readEpochs: q.readEpochs, owners: q.rec.owner() != "", exclusive: q.exclusive, listens: true, paced: true}
 }

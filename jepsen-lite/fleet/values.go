@@ -3,6 +3,7 @@ package fleet
 import (
 	"bytes"
 	"encoding/binary"
+	"iter"
 	"strconv"
 	"sync"
 )
@@ -46,21 +47,43 @@ func (c *counter) track(key string, value uint64) (forget func()) {
 	}
 }
 
-// keyIn returns the key of a write in flight whose value is in a message, as decimal text or as a
-// big-endian integer. It returns "" if there is none.
+// keyIn returns the key of a write in flight whose value is in a message, or "".
 func (c *counter) keyIn(message []byte) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for digits := range bytes.FieldsFuncSeq(message, func(r rune) bool { return r < '0' || r > '9' }) {
-		value, _ := strconv.ParseUint(string(digits), 10, 64) // an overflow gives no tracked value
-		if key, ok := c.inFlight[value]; ok {
-			return key
-		}
-	}
-	for ; len(message) >= 4; message = message[1:] {
-		if key, ok := c.inFlight[uint64(binary.BigEndian.Uint32(message))]; ok {
+	for n := range numbersIn(message) {
+		if key, ok := c.inFlight[n]; ok {
 			return key
 		}
 	}
 	return ""
+}
+
+// valuesIn returns the numbers in a message that can be the value of any write so far.
+func (c *counter) valuesIn(message []byte) (values []uint64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for n := range numbersIn(message) {
+		if n > blockSize && n <= (c.blocks+1)*blockSize {
+			values = append(values, n)
+		}
+	}
+	return values
+}
+
+// numbersIn yields every number that a message has as decimal text or as a big-endian integer.
+func numbersIn(message []byte) iter.Seq[uint64] {
+	return func(yield func(uint64) bool) {
+		for digits := range bytes.FieldsFuncSeq(message, func(r rune) bool { return r < '0' || r > '9' }) {
+			n, _ := strconv.ParseUint(string(digits), 10, 64) // an overflow gives no write's value
+			if !yield(n) {
+				return
+			}
+		}
+		for rest := message; len(rest) >= 4; rest = rest[1:] {
+			if !yield(uint64(binary.BigEndian.Uint32(rest))) {
+				return
+			}
+		}
+	}
 }

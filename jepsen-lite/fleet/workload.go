@@ -61,6 +61,8 @@ type traffic interface {
 	responds(r Replica) bool
 	// keyIn returns the key of a write in flight whose value is in a message, or "".
 	keyIn(message []byte) string
+	// valuesIn returns the values of writes that are in a message, also of those that have returned.
+	valuesIn(message []byte) []uint64
 }
 
 // traits say what a [workload] shows of the program.
@@ -99,4 +101,5 @@ func (n noTraffic) balance(Replica, *impact) request                          { 
 func (noTraffic) readEverywhere(context.Context, *aimer, []string, []Replica) {}
 func (noTraffic) queue(Replica)                                               {}
 func (noTraffic) responds(Replica) bool                                       { return false }
+func (noTraffic) valuesIn([]byte) []uint64                                    { return nil }
 func (noTraffic) keyIn([]byte) string                                         { return "" }

@@ -115,6 +115,7 @@ const (
 
 // Delivered is the F of a [Note] about Node, which had served Key at Epoch. Its messages to the store were
 // held from Sent on, and it was killed. They arrived at Until, and Node stayed down until T.
+// Values has what the other replicas sent to the store meanwhile.
 const Delivered = "delivered"
 
 // Done is the F of a [Work] event whose line shows the end of the job Req.
