@@ -2,6 +2,7 @@ package tenure
 
 import (
 	"cmp"
+	"encoding/binary"
 	"fmt"
 	"strconv"
 	"strings"
@@ -151,6 +152,14 @@ func validateText(field, text string, most int) error {
 // isPlain reports whether text is printable ASCII, as nearly all names are: a
 // batch has thousands of them to check.
 func isPlain(text string) bool {
+	const each = 0x0101010101010101
+	for ; len(text) >= 8; text = text[8:] {
+		// The lowest byte below ' ' or above '~' has its top bit set in one of the two terms.
+		word := binary.LittleEndian.Uint64([]byte(text[:8]))
+		if ((word-each*' ')|(word+each))&(each*0x80) != 0 {
+			return false
+		}
+	}
 	for i := range len(text) {
 		if text[i] < ' ' || text[i] > '~' {
 			return false

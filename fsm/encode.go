@@ -243,6 +243,9 @@ func firstRun(commands []Command, owners []string) (head, int, error) {
 		return head{}, 0, err
 	}
 	for n := 1; n < len(commands); n++ {
+		if c := &commands[n]; first.form == renewNumber && c.Kind == Renew && c.Number.Serial != 0 && c.TTL == commands[0].TTL {
+			continue // the usual case needs no head
+		}
 		if h, err := headOf(&commands[n], owners); err != nil || h != first {
 			return first, n, err
 		}

@@ -11,12 +11,13 @@ import (
 	"example.com/tenure/internal/congestion"
 	"example.com/tenure/internal/linger"
 	"example.com/tenure/internal/route"
+	"example.com/tenure/internal/spare"
 )
 
 // sendRenewals sends every renewal that is due, in batches of leases that have
 // equally long to wait for an answer. It is called with the lock held.
 func (h *Holder) sendRenewals(now time.Duration) {
-	batches := make(map[time.Duration][]*Lease)
+	var batches []renewalBatch // nearly always one
 	until := now
 	for taken := 0; h.calls < mostCalls; taken++ {
 		l := h.renewals.due(until)
@@ -34,18 +35,26 @@ func (h *Holder) sendRenewals(now time.Duration) {
 			late = l.late + 1
 		}
 		timeout := h.cadence.renewalTimeout(late)
-		batch := append(batches[timeout], l)
-		if len(batch) == mostInRequest {
-			h.startRenewal(batch, timeout)
-			batch = nil
+		i := slices.IndexFunc(batches, func(b renewalBatch) bool { return b.timeout == timeout })
+		if i < 0 {
+			i = len(batches)
+			batches = append(batches, renewalBatch{timeout, make([]*Lease, 0, min(len(h.leases), worthwhileBatch))})
 		}
-		batches[timeout] = batch
-	}
-	for timeout, batch := range batches {
-		if len(batch) > 0 {
-			h.startRenewal(batch, timeout)
+		batches[i].leases = append(batches[i].leases, l)
+		if len(batches[i].leases) == mostInRequest {
+			h.startRenewal(batches[i].leases, timeout)
+			batches = slices.Delete(batches, i, i+1)
 		}
 	}
+	for _, batch := range batches {
+		h.startRenewal(batch.leases, batch.timeout)
+	}
+}
+
+// A renewalBatch has leases whose renewals have the same timeout.
+type renewalBatch struct {
+	timeout time.Duration
+	leases  []*Lease
 }
 
 const (
@@ -79,7 +88,7 @@ func (h *Holder) startRenewal(batch []*Lease, timeout time.Duration) {
 }
 
 func (h *Holder) renewRequest(batch []*Lease) tenure.RenewRequest {
-	req := tenure.RenewRequest{Owner: h.owner, Renewals: make([]tenure.Renewal, len(batch))}
+	req := tenure.RenewRequest{Owner: h.owner, Renewals: spare.Renewals.Make(len(batch))}
 	for i, l := range batch {
 		req.Renewals[i] = tenure.Renewal{Key: l.key, Epoch: l.epoch, TTL: h.cadence.ttl}
 	}
@@ -102,6 +111,7 @@ func (h *Holder) callRenew(ctx context.Context, req tenure.RenewRequest) route.R
 	if router == nil {
 		return route.Renewed{Results: h.store.Renew(ctx, req)}
 	}
+	defer spare.Renewals.Free(req.Renewals) // unlike another store, a router never keeps them
 	return router.Renew(ctx, req)
 }
 

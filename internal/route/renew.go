@@ -79,7 +79,9 @@ func (r *Router) Renew(ctx context.Context, req tenure.RenewRequest) Renewed {
 
 // Renew implements [Renewer].
 func (r Remote) Renew(ctx context.Context, req tenure.RenewRequest) Renewed {
-	request, ok := wire.AppendRenewRequest(nil, req)
+	buffer := wire.Buffer(len(req.Renewals))
+	defer spare.Bytes.Free(buffer) // a call copies its request
+	request, ok := wire.AppendRenewRequest(buffer, req)
 	if !ok {
 		return Renewed{Results: r.Lease(ctx, renewalBatch(req))}
 	}

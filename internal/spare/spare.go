@@ -10,17 +10,19 @@ import (
 	"example.com/tenure/fsm"
 )
 
-// Commands and Results are the pools of a process.
+// These are the pools of a process.
 var (
 	Commands Pool[fsm.Command]
 	Results  Pool[tenure.Result]
+	Renewals Pool[tenure.Renewal]
+	Bytes    Pool[byte]
 )
 
 // A pool keeps slices whose capacities are the powers of two from smallest to largest.
 const (
 	smallest = 1 << 6
 	largest  = 1 << (classes - 1)
-	classes  = 15
+	classes  = 17
 )
 
 // A Pool keeps unused slices until the garbage collector takes them. The zero value is ready to

@@ -46,7 +46,9 @@ func AppendRenewRequest(dst []byte, req tenure.RenewRequest) ([]byte, bool) {
 		return dst, false
 	}
 	ttl := req.Renewals[0].TTL
-	entry, ok := appendRenewalsHead(make([]byte, 0, roomFor(len(req.Renewals))), req.Owner, ttl, len(req.Renewals))
+	buffer := Buffer(len(req.Renewals))
+	defer spare.Bytes.Free(buffer)
+	entry, ok := appendRenewalsHead(buffer, req.Owner, ttl, len(req.Renewals))
 	if !ok {
 		return dst, false
 	}
@@ -59,6 +61,9 @@ func AppendRenewRequest(dst []byte, req tenure.RenewRequest) ([]byte, bool) {
 	out, err := appendLeaseEntry(dst, appendChecksum(entry, 0), len(req.Renewals), nil)
 	return out, err == nil
 }
+
+// Buffer returns an empty slice from [spare.Bytes], which a typical request of that many commands fits.
+func Buffer(commands int) []byte { return spare.Bytes.Make(roomFor(commands))[:0] }
 
 // appendRenewalsHead appends everything before the first key, if the encoding can express it.
 func appendRenewalsHead(dst []byte, owner string, ttl time.Duration, count int) ([]byte, bool) {
