@@ -2,6 +2,7 @@ package fleet
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -65,6 +66,33 @@ func TestSlowKeyIsNoTakeover(t *testing.T) {
 		moved, err := try.takeOverSome(t.Context(), []string{"held", "slow"})
 		if err != nil || !slices.Contains(moved, "held") {
 			t.Errorf("the keys %q moved, with the error %v", moved, err)
+		}
+	})
+}
+
+// A partialSuccessor never serves the key "delayed".
+type partialSuccessor struct{ lateSuccessor }
+
+func (s partialSuccessor) Write(ctx context.Context, r Replica, key string, value uint64) (Ack, error) {
+	if key == "delayed" {
+		return Ack{}, ErrRefused
+	}
+	return s.lateSuccessor.Write(ctx, r, key, value)
+}
+
+func (partialSuccessor) Read(context.Context, Replica, string) (Values, error) {
+	return Values{}, ErrRefused
+}
+
+// After several crashes, a service may reopen some keys only after a delay.
+func TestOneTakeoverCompletesALateRenewal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const ttl = time.Second
+		arena, service := testArena(Config{Adapter: partialSuccessor{lateSuccessor{takeover: time.Now().Add(ttl)}}, Timeout: ttl}, r1, r2)
+		service.epochs = true
+		try := testAttempt(arena, plan.LateRenewal, ttl, 8*ttl, "prompt", "delayed")
+		if err := errors.Join(try.lateRenewal(t.Context()), try.finish(t.Context())); err != nil {
+			t.Error(err)
 		}
 	})
 }

@@ -37,6 +37,7 @@ type attempt struct {
 	hitAt    time.Time         // about when the fault began
 	named    bool              // responses have shown that the victim owned a key then
 	doubtful bool              // the keys were served again, but nothing shows that the victim had owned one
+	lostKey  bool              // another replica has taken a key over
 	held     hold              // of the paused victim's write
 	streams  []*stream
 	heals    []nemesis.Heal
@@ -265,6 +266,7 @@ func (t *attempt) noteTakeovers(done map[string]success) error {
 		if s := done[key]; t.changedOwner(key, s.Ack) {
 			t.rec.write(history.Event{Kind: history.Note, F: history.TakenOver, Node: t.victim.Name, Key: key, Epoch: t.before[key], Msg: t.scenario})
 			t.aimer.next, err = s.through, nil
+			t.lostKey = true
 		}
 	}
 	// Otherwise only a stall suggests an owner. A leader also waits for a follower, briefly if that

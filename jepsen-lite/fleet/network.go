@@ -62,8 +62,8 @@ func (t *attempt) lateRenewal(ctx context.Context) (result error) {
 		if i == 0 || err == nil {
 			result = err
 		}
-		if err == nil && len(servers) == 0 && t.traits.epochs {
-			break // the peers hold the leases
+		if t.lostKey && len(servers) == 0 && t.traits.epochs {
+			return nil // the peers hold the leases, even if some keys were slow to reopen
 		}
 	}
 	return result
