@@ -130,13 +130,18 @@ func TestWriteOfAFormerOwnerIsRefused(t *testing.T) {
 	}
 }
 
-// The client leaves during a slow commit, which then succeeds although it was cancelled.
+// The client leaves during a slow commit, which then succeeds although it was cancelled. PostgreSQL
+// signals both the backend and its process group, so one cancellation can arrive twice.
 func TestAbandonedWriteReachesTheCache(t *testing.T) {
 	s := newSite(t)
 	a, _ := s.start(s.seed)
 	s.expect(a, "POST", "/ann/apples", 200, "")
 	s.exec(`CREATE FUNCTION linger() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
-			PERFORM pg_sleep(10);
+			BEGIN
+				PERFORM pg_sleep(10);
+			EXCEPTION WHEN query_canceled THEN
+				PERFORM pg_sleep(0.2);
+			END;
 			RETURN NULL;
 		EXCEPTION WHEN query_canceled THEN
 			PERFORM pg_sleep(0.2);
