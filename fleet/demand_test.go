@@ -288,6 +288,38 @@ func TestDemandFull(t *testing.T) {
 	})
 }
 
+func TestDrainingReplicaWaitsForAFullOne(t *testing.T) {
+	inWorld(t, 1, 0, onDemand(fleet.Demand{MaxOpen: 1}), func(w *world, all []*replica) {
+		full := all[0]
+		free := full.occupy("busy")
+		full.expect("more", 503)
+		draining := w.join("draining")
+		time.Sleep(time.Second)
+		w.openTime = time.Second
+		var drain sync.WaitGroup
+		drain.Go(func() {
+			time.Sleep(w.openTime / 2)
+			time.AfterFunc(w.openTime, free)
+			if err := draining.Drain(w.Context()); err != nil {
+				w.Error(err)
+			}
+		})
+		draining.expect("more", 200)
+		drain.Wait()
+	})
+}
+
+func TestLastReplicaRefusesWithoutWaitingAfterItsDrain(t *testing.T) {
+	inWorld(t, 1, 0, onDemand(fleet.Demand{}), func(w *world, all []*replica) {
+		w.must(all[0].Drain(w.Context()))
+		began := time.Now()
+		all[0].expect("ann", 503)
+		if waited := time.Since(began); waited > 0 {
+			w.Errorf("the request waited for %v", waited)
+		}
+	})
+}
+
 func TestDemandDrain(t *testing.T) {
 	var warmed atomic.Int32
 	warm := func(c *fleet.Config[*book]) {

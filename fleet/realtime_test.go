@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
+
 	"example.com/tenure"
 	"example.com/tenure/fleet"
 	"example.com/tenure/holder"
@@ -37,7 +39,7 @@ func realTime(t *testing.T, demand bool) {
 	defer w.end()
 	w.hangs, w.broken[w.names[0]] = true, "r1"
 	w.change = func(c *fleet.Config[*book]) {
-		logTo(new(logBuffer))(c)
+		c.Logger = hclog.New(&hclog.LoggerOptions{Name: c.Replica, Output: t.Output()})
 		c.TTL, c.Patience = 4*time.Second, time.Minute
 		c.Warm = func(context.Context, string) error { return nil }
 		if demand {

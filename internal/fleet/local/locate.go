@@ -183,7 +183,7 @@ func (s *Tenants[T]) locate(ctx context.Context, q *Query) (*Request[T], <-chan 
 	if owner := s.stalledOwner(name); owner != nil {
 		return nil, nil, s.Elsewhere(Referral{Tenant: name, To: owner})
 	}
-	if s.leaving() && r.tenancy == nil && !s.table.AnyTarget(s.Me) { // a wait would only delay the exit
+	if s.leaving() && r.tenancy == nil && !s.table.AnyTakes() { // a wait would only delay the exit
 		return nil, nil, &tenure.UnavailableError{Key: s.keys.Tenant(name), Reason: "this replica is stopping, and no other accepts tenants"}
 	}
 	if mine {

@@ -245,6 +245,16 @@ func (t *Table) Trusts(p *Peer, now time.Time, pause time.Duration) bool {
 	return t.Takes(p) && (c.count == 0 || now.Sub(c.last) >= min(pause<<min(c.count-1, 10), forgiven/2))
 }
 
+// AnyTakes reports whether any replica accepts tenants, or will as soon as it has a free slot.
+func (t *Table) AnyTakes() bool {
+	for _, p := range t.peers {
+		if t.Takes(p) {
+			return true
+		}
+	}
+	return false
+}
+
 // AnyTarget reports whether a replica other than owner and the barred ones
 // accepts tenants.
 func (t *Table) AnyTarget(owner string, barred ...*Peer) bool {
