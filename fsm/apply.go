@@ -54,8 +54,12 @@ func (s *State) Apply(index uint64, entry []byte, dst []Result) ([]Result, error
 	s.index = index
 	dst = slices.Grow(dst, n)
 	for s.items.rewind(); s.items.next(); {
-		dst = append(dst, Result{Kind: s.items.item.kind})
-		s.execute(&s.items.item, &dst[len(dst)-1])
+		dst = append(dst, Result{})
+		c, r := &s.items.item, &dst[len(dst)-1]
+		r.Kind = c.kind
+		if !s.restamp(c, r) {
+			s.execute(c, r)
+		}
 	}
 	return dst, s.fault
 }
@@ -218,7 +222,11 @@ func (s *State) extend(slot uint32, ttl time.Duration, r *Result) {
 	g := s.grant(slot)
 	g.index, g.ttl = s.index, max(g.ttl, milliseconds(ttl))
 	s.setGrant(slot, g)
-	t := s.row(slot)
+	r.renewed(slot, s.row(slot), g)
+}
+
+// renewed reports the new grant of the tenure in a slot, whose row is t.
+func (r *Result) renewed(slot uint32, t *row, g grant) {
 	r.Code, r.Number = Renewed, Number{Slot: slot, Serial: t.serial}
 	t.into(&r.Record)
 	r.Record.Held = true

@@ -145,6 +145,7 @@ func (t *items) check(entry []byte) (int, error) {
 	t.readOwners(entry[1 : len(entry)-crc32.Size])
 	t.rewind()
 	for t.next() {
+		t.skipStretch()
 	}
 	if t.rest.err == nil && slices.Contains(t.used, false) {
 		t.rest.fail("an owner that no command names")
@@ -171,6 +172,7 @@ func (t *items) readOwners(body []byte) {
 // rewind goes back to the first command of an entry that was checked.
 func (t *items) rewind() {
 	t.rest, t.head, t.left, t.total = t.start, head{}, 0, 0
+	t.more = 0
 }
 
 // release lets go of the entry.
@@ -181,6 +183,10 @@ func (t *items) release() {
 
 // next reads the next command and reports whether there was one.
 func (t *items) next() bool {
+	if t.more > 0 {
+		t.nextInStretch()
+		return true
+	}
 	if t.left == 0 {
 		if len(t.rest.rest) == 0 {
 			return false
@@ -291,19 +297,30 @@ func (t *items) readItem() {
 	}
 }
 
+// nextInStretch is next for a number that follows the present one in its stretch.
+func (t *items) nextInStretch() {
+	t.left--
+	t.total++
+	t.more--
+	t.item.number.Slot++
+	t.item.number.Serial++
+}
+
+// readNumber reads the first number of a stretch.
 func (t *items) readNumber() {
-	if t.more > 0 {
-		t.more--
-		t.item.number.Slot++
-		t.item.number.Serial++
-		return
-	}
 	var before *stretch
 	if t.begun {
 		before = &t.part
 	}
 	t.part = t.rest.stretch(before, t.left+1)
 	t.item.number, t.more, t.begun = t.part.first, t.part.more, true
+}
+
+// skipStretch skips the remaining numbers of a stretch, which were checked with its first one.
+func (t *items) skipStretch() {
+	t.left -= t.more
+	t.total += int(t.more)
+	t.more = 0
 }
 
 func (t *items) readSettings() {

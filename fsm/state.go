@@ -321,7 +321,14 @@ func grantTerm(slot uint32, g grant) uint64 {
 	if g.index == 0 {
 		return 0
 	}
-	return mix(mix(g.index+0x9e3779b97f4a7c15) + (uint64(slot)<<32 | bit(g.mode.oneOff())<<31 | bit(g.mode.unrecorded())<<30 | uint64(g.ttl)))
+	return mix(mixIndex(g.index) + packGrant(slot, g.ttl, g.mode))
+}
+
+func mixIndex(index uint64) uint64 { return mix(index + 0x9e3779b97f4a7c15) }
+
+// packGrant returns all of a grant but its index in one word.
+func packGrant(slot, ttl uint32, m mode) uint64 {
+	return uint64(slot)<<32 | bit(m.oneOff())<<31 | bit(m.unrecorded())<<30 | uint64(ttl)
 }
 
 func bit(b bool) uint64 {
