@@ -258,10 +258,15 @@ func (h *handler) proposeLease(req *wire.Request, b route.Batch, s *leader.Seque
 		n.life.Go(func() { h.passOn(req, b) }) // the router answers the invalid ones
 		return
 	}
-	ask := &leader.Request{Commands: b.Commands, Waits: b.Waits, Done: func(r *leader.Request) {
+	ask := &leader.Request{Commands: b.Commands, Waits: b.Waits, Brief: req.Flags&wire.FlagBrief != 0}
+	ask.Done = func(r *leader.Request) {
+		defer r.Recycle()
+		if r.AllRenewed {
+			req.Reply(wire.AppendAllRenewed(nil))
+			return
+		}
 		h.replyLease(req, b, r.Results)
-		r.Recycle()
-	}}
+	}
 	submit(req, s, ask)
 }
 

@@ -46,8 +46,8 @@ type refusal struct {
 	held machine.Judgement // right before the entry that confirms it
 }
 
-func (e *entry) add(c fsm.Command, from source) {
-	e.commands = append(e.commands, c)
+func (e *entry) add(c *fsm.Command, from source) {
+	e.commands = append(e.commands, *c)
 	e.sources = append(e.sources, from)
 	if from.req != nil {
 		from.req.proposed[from.item] = true
@@ -242,7 +242,7 @@ func (s *Sequencer) takeMarker(e *entry, now time.Duration) {
 		return
 	}
 	if left == 0 {
-		e.add(fsm.Command{Kind: fsm.Cluster, Settings: fsm.Settings{ClearMarker: number}}, source{})
+		e.add(&fsm.Command{Kind: fsm.Cluster, Settings: fsm.Settings{ClearMarker: number}}, source{})
 		return
 	}
 	if due, ok := s.queues.schedule.next(); !ok || due > now+left {
@@ -271,7 +271,7 @@ func (s *Sequencer) takeAbandoned(e *entry, now time.Duration) {
 	if now >= w.due {
 		endings, next := s.cfg.Machine.Abandoned(w.slot, now-w.led, sweepMost)
 		for _, c := range endings {
-			e.add(c, source{})
+			e.add(&c, source{})
 			e.bytes += size(&c)
 		}
 		w.slot = next
@@ -320,7 +320,7 @@ func (s *Sequencer) takeSpan(e *entry, req *Request, from, to int) {
 			req.refuse(i, err)
 			continue
 		}
-		e.add(req.Commands[i], source{req: req, item: i})
+		e.add(&req.Commands[i], source{req: req, item: i})
 	}
 	s.cfg.Machine.Translate(e.commands[first:])
 	for i := first; i < len(e.commands); i++ {
@@ -372,7 +372,7 @@ func (s *Sequencer) takeHeads(e *entry, now time.Duration) {
 		head.inFlight = true
 		c := head.command
 		c.Evidence = j.Evidence
-		e.add(c, source{waiter: head})
+		e.add(&c, source{waiter: head})
 		e.bytes += size(&c)
 	}
 	s.queues.ready = without(s.queues.ready, done)
@@ -401,7 +401,7 @@ func (s *Sequencer) takeAcquires(e *entry) {
 			continue
 		}
 		c.Evidence = j.Evidence
-		e.add(c, source{req: acquire.req, item: acquire.item})
+		e.add(&c, source{req: acquire.req, item: acquire.item})
 		e.bytes += size(&c)
 	}
 	s.acquires = without(s.acquires, done)

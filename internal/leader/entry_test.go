@@ -14,7 +14,7 @@ func TestArrangeIsAStableSort(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var e entry
 		for i, slot := range rapid.SliceOf(rapid.Uint32Max(9)).Draw(t, "slots") {
-			e.add(fsm.Command{Number: fsm.Number{Slot: slot}, Epoch: uint64(i)}, source{item: i})
+			e.add(&fsm.Command{Number: fsm.Number{Slot: slot}, Epoch: uint64(i)}, source{item: i})
 		}
 		want := slices.Clone(e.commands)
 		slices.SortStableFunc(want, func(a, b fsm.Command) int { return cmp.Compare(a.Number.Slot, b.Number.Slot) })

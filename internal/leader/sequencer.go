@@ -101,7 +101,6 @@ func New(cfg Config) *Sequencer {
 // Submit queues a request. An error is definite: nothing of the request was or
 // will be proposed, and Done is not called.
 func (s *Sequencer) Submit(req *Request) error {
-	req.Results = spare.Results.Make(len(req.Commands))
 	req.open = len(req.Commands)
 	req.answered, req.proposed = make([]bool, req.open), make([]bool, req.open)
 	s.mu.Lock()
@@ -220,7 +219,7 @@ func (s *Sequencer) establish(ctx context.Context) bool {
 	for {
 		e := &entry{}
 		if id, _ := s.cfg.Machine.Cluster(); id == "" {
-			e.add(fsm.Command{Kind: fsm.Cluster, Settings: s.cfg.Bootstrap}, source{})
+			e.add(&fsm.Command{Kind: fsm.Cluster, Settings: s.cfg.Bootstrap}, source{})
 		}
 		switch o := s.commit(ctx, e); {
 		case o.Over:
@@ -329,8 +328,14 @@ type Request struct {
 	// which was appended after the request arrived, or Err says why there is
 	// none.
 	Done func(*Request)
+	// Brief allows the sequencer to set AllRenewed instead of Results. Do and End then return nil.
+	Brief bool
 
-	Results []tenure.Result // one for each command, in order
+	// AllRenewed means that each command is a renewal that has extended its tenure by the TTL
+	// that it asked for.
+	AllRenewed bool
+
+	Results []tenure.Result // one for each command, in order, unless AllRenewed is set
 	Index   uint64
 	Err     error
 
@@ -373,6 +378,9 @@ func (r *Request) isRead() bool { return len(r.Commands) == 0 }
 
 // answer gives a command its result, and the caller all of them after the last.
 func (r *Request) answer(item int, result tenure.Result) {
+	if r.Results == nil {
+		r.Results = spare.Results.Make(len(r.Commands))
+	}
 	r.Results[item] = result
 	r.answered[item] = true
 	delete(r.attempts, item)
@@ -385,7 +393,11 @@ func (r *Request) answer(item int, result tenure.Result) {
 // the given cause. A command that is in no entry was not applied, unless stands
 // says that its id is in a queue still: in flight, or for another request.
 func (r *Request) leftover(cause error, stands func(acquireID) bool) []tenure.Result {
-	results := slices.Clone(r.Results)
+	if r.open == 0 {
+		return slices.Clone(r.Results)
+	}
+	results := make([]tenure.Result, len(r.Commands))
+	copy(results, r.Results)
 	for i := range results {
 		if !r.answered[i] {
 			c := r.command(i)
@@ -397,8 +409,9 @@ func (r *Request) leftover(cause error, stands func(acquireID) bool) []tenure.Re
 	return results
 }
 
-// finish answers a read.
+// finish completes a request that needs no results, such as a read.
 func (r *Request) finish(index uint64, err error) {
+	r.open = 0
 	r.Index, r.Err = index, err
 	if !r.ended {
 		r.Done(r)

@@ -25,8 +25,15 @@ func (s *Sequencer) settle(e *entry, o Outcome) {
 		s.settleUnknown(e, o)
 		return
 	}
-	for i := range e.commands {
+	for i := 0; i < len(e.commands); {
+		if req := e.renewedWhole(i, o.Applied.Results); req != nil {
+			i += len(req.Commands)
+			req.AllRenewed = true
+			req.finish(o.Applied.Index, nil)
+			continue
+		}
 		s.settleOne(e.sources[i], &e.commands[i], &o.Applied.Results[i])
+		i++
 	}
 	for _, r := range e.refused {
 		r.of.req.answer(r.of.item, tenure.Result{Err: heldNow(r.held)})
@@ -35,6 +42,22 @@ func (s *Sequencer) settle(e *entry, o Outcome) {
 		req.finish(o.Applied.Index, nil)
 	}
 	o.Applied.Recycle()
+}
+
+// renewedWhole returns the brief request that starts at a command of the entry, if all of its
+// commands are consecutive and were renewed as they asked. Otherwise it returns nil.
+func (e *entry) renewedWhole(start int, results []fsm.Result) *Request {
+	req := e.sources[start].req
+	if req == nil || !req.Brief || e.sources[start].item != 0 || start+len(req.Commands) > len(e.commands) {
+		return nil
+	}
+	for i := start; i < start+len(req.Commands); i++ {
+		c, r := &e.commands[i], &results[i]
+		if e.sources[i].req != req || r.Kind != fsm.Renew || r.Code != fsm.Renewed || r.TTL != c.TTL || r.Record.Epoch != c.Epoch {
+			return nil
+		}
+	}
+	return req
 }
 
 func (s *Sequencer) settleOne(from source, c *fsm.Command, r *fsm.Result) {

@@ -70,12 +70,21 @@ func (b Batch) Check(largest time.Duration) error { return b.checkUnit(0, len(b.
 // checkUnit returns what is wrong with the commands from i to end, which are
 // refused as one.
 func (b Batch) checkUnit(i, end int, largest time.Duration) error {
-	for ; i < end; i++ {
+	for first := i; i < end; i++ {
+		if i > first && validLike(&b.Commands[i], &b.Commands[first]) {
+			continue
+		}
 		if err := fsm.Check(&b.Commands[i], b.wait(i), largest); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// validLike reports whether c is a valid renewal with the owner and TTL of one that was checked.
+func validLike(c, checked *fsm.Command) bool {
+	alike := c.Kind == fsm.Renew && checked.Kind == fsm.Renew && c.Owner == checked.Owner && c.TTL == checked.TTL
+	return alike && tenure.ValidateKey(c.Key) == nil && tenure.ValidateEpoch(c.Epoch) == nil
 }
 
 // Bounds of one request; a larger batch goes in several.

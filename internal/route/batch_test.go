@@ -210,3 +210,20 @@ func TestInvalidReleaseForgetsNothing(t *testing.T) {
 		t.Errorf("%d requests were made, want 1", w.asked)
 	}
 }
+
+func TestCheckFindsAnInvalidRenewalAfterValidOnes(t *testing.T) {
+	valid := fsm.Command{Kind: fsm.Renew, Key: "k", Owner: "o", Epoch: 1, TTL: time.Second}
+	for field, spoil := range map[string]func(*fsm.Command){
+		"key":   func(c *fsm.Command) { c.Key = "a\n" },
+		"owner": func(c *fsm.Command) { c.Owner = "" },
+		"epoch": func(c *fsm.Command) { c.Epoch = 0 },
+		"ttl":   func(c *fsm.Command) { c.TTL = time.Hour },
+	} {
+		b := Batch{Commands: []fsm.Command{valid, valid, valid}}
+		spoil(&b.Commands[2])
+		var invalid *tenure.InvalidError
+		if err := b.Check(time.Minute); !errors.As(err, &invalid) || invalid.Field != field {
+			t.Errorf("got %v, want an invalid %s", err, field)
+		}
+	}
+}

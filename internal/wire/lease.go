@@ -334,6 +334,10 @@ func (c *cursor) fail(format string, args ...any) {
 
 // uvarint reads a varint in its shortest form.
 func (c *cursor) uvarint() uint64 {
+	if c.at < len(c.data) && c.data[c.at] < 0x80 {
+		c.at++
+		return uint64(c.data[c.at-1])
+	}
 	v, n := binary.Uvarint(c.rest())
 	if n <= 0 || n > 1 && c.data[c.at+n-1] == 0 {
 		c.fail("bad varint")

@@ -162,8 +162,11 @@ func AppendBriefAnswer(dst []byte, commands []fsm.Command, results []tenure.Resu
 			return AppendLeaseAnswer(dst, commands, results)
 		}
 	}
-	return append(dst, answerRenewed)
+	return AppendAllRenewed(dst)
 }
+
+// AppendAllRenewed appends the one byte of [AppendBriefAnswer].
+func AppendAllRenewed(dst []byte) []byte { return append(dst, answerRenewed) }
 
 func renewedAsAsked(c *fsm.Command, r *tenure.Result) bool {
 	if c.Kind != fsm.Renew || r.Err != nil || r.Grant.TTL != c.TTL {
