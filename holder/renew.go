@@ -115,12 +115,16 @@ func (h *Holder) callRenew(ctx context.Context, req tenure.RenewRequest) route.R
 	return router.Renew(ctx, req)
 }
 
-// renewalResult returns the result of the nth renewal of a batch, which is that of l.
-func (h *Holder) renewalResult(renewed route.Renewed, n int, l *Lease) tenure.Result {
+// renewalResult returns the granted TTL or the error for l, which is the nth lease of its batch.
+func (h *Holder) renewalResult(renewed route.Renewed, n int, l *Lease) (time.Duration, error) {
 	if renewed.All {
-		return tenure.Result{Grant: tenure.Grant{Record: l.record(), TTL: h.cadence.ttl}}
+		return h.cadence.ttl, nil
 	}
-	return resultAt(renewed.Results, n)
+	result := resultAt(renewed.Results, n)
+	if result.Err == nil && !l.named(result.Grant.Record) {
+		return 0, l.misnamed(result.Grant.Record)
+	}
+	return result.Grant.TTL, result.Err
 }
 
 // settle takes in the answers to a batch that was sent at sentAt.
@@ -136,9 +140,9 @@ func (h *Holder) settle(batch []*Lease, renewed route.Renewed, sentAt time.Durat
 	var next time.Duration
 	again := make(map[int]time.Duration) // by number of failures: what fails together is retried together
 	for i, l := range batch {
-		result := h.renewalResult(renewed, i, l)
-		responded = responded || result.Err == nil || errors.Is(result.Err, tenure.ErrLost)
-		if h.settleOne(l, result, sentAt, now) {
+		granted, err := h.renewalResult(renewed, i, l)
+		responded = responded || err == nil || errors.Is(err, tenure.ErrLost)
+		if h.settleOne(l, granted, err, sentAt, now) {
 			resumed++
 		}
 		if l.phase >= ending || l.orphaned != nil {
@@ -155,7 +159,7 @@ func (h *Holder) settle(batch []*Lease, renewed route.Renewed, sentAt time.Durat
 			h.renewals.set(&l.renewal, next)
 			continue
 		}
-		failed, lastErr = failed+1, result.Err
+		failed, lastErr = failed+1, err
 		if _, ok := again[l.failures]; !ok {
 			again[l.failures] = h.cadence.nextTry(now, l.failures)
 		}
@@ -173,7 +177,7 @@ func (h *Holder) settle(batch []*Lease, renewed route.Renewed, sentAt time.Durat
 
 // settleOne takes in the answer to one renewal, and reports whether it resumed
 // the lease.
-func (h *Holder) settleOne(l *Lease, result tenure.Result, sentAt, now time.Duration) (resumed bool) {
+func (h *Holder) settleOne(l *Lease, granted time.Duration, err error, sentAt, now time.Duration) (resumed bool) {
 	l.sending = false
 	if l.quiet != nil {
 		close(l.quiet)
@@ -184,22 +188,19 @@ func (h *Holder) settleOne(l *Lease, result tenure.Result, sentAt, now time.Dura
 	}
 	h.catchUp(l, now)
 	switch {
-	case errors.Is(result.Err, tenure.ErrLost):
-		h.lose(l, result.Err)
+	case err == nil:
+		l.failures, l.late = 0, 0
+		resumed = h.extend(l, granted, sentAt, now)
+	case errors.Is(err, tenure.ErrLost):
+		h.lose(l, err)
 		return false
-	case errors.Is(result.Err, tenure.ErrStopped):
-		l.orphaned = result.Err
-	case result.Err != nil:
+	case errors.Is(err, tenure.ErrStopped):
+		l.orphaned = err
+	default:
 		l.failures++
 		if sentAt >= l.grantFence {
 			l.late++
 		}
-	case !l.named(result.Grant.Record):
-		h.lose(l, l.misnamed(result.Grant.Record))
-		return false
-	default:
-		l.failures, l.late = 0, 0
-		resumed = h.extend(l, result.Grant.TTL, sentAt, now)
 	}
 	h.review(l, now)
 	return resumed
