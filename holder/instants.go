@@ -10,8 +10,8 @@ const (
 	// mostInstants is the largest number of shared instants in a period. It is a power of two.
 	mostInstants = 128
 	// Batches below smallBatch can all share one instant. Each doubling of the size doubles the least
-	// number of instants, so that a hundred holders need only one log entry at each of them.
-	smallBatch = 64
+	// number of instants, so that a hundred holders fill only a few log entries at each of them.
+	smallBatch = 256
 	// A response that takes longer than crowdedAfter shows that too many renewals share an
 	// instant. One within roomyWithin shows that the instant could take twice as many.
 	crowdedAfter = 30 * time.Millisecond

@@ -87,7 +87,7 @@ func TestLargerBatchesKeepMoreInstants(t *testing.T) {
 		for i := range 40 {
 			h := b.make(holder.Config{Replica: fmt.Sprint("larger-", i), TTL: ttl, Margin: margin, Clock: tenure.MonotonicClock()})
 			var keys []string
-			for k := range 64 {
+			for k := range 256 {
 				keys = append(keys, fmt.Sprint(i, "/", k))
 			}
 			h.AcquireMany(t.Context(), keys)
