@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"example.com/tenure/jepsen-lite/history"
 	"example.com/tenure/jepsen-lite/nemesis"
 	"example.com/tenure/jepsen-lite/plan"
 )
@@ -63,6 +64,9 @@ func (t *attempt) lateRenewal(ctx context.Context) (result error) {
 			result = err
 		}
 		if t.lostKey && len(servers) == 0 && t.traits.epochs {
+			if err != nil {
+				t.rec.write(history.Event{Kind: history.Note, F: history.NotAchieved, Msg: t.scenario + ": only some keys left the old owner: " + err.Error()})
+			}
 			return nil // the peers hold the leases, even if some keys were slow to reopen
 		}
 	}

@@ -68,17 +68,21 @@ func (t *attempt) firstToOpen(owned []string) int {
 	return max(0, slices.IndexFunc(owned, t.isVictims))
 }
 
+var errFewKeys = errors.New("the paused replica owned too few keys. Use more --keys")
+
 // missedOverlap returns why no write of the victim can have landed while its key was being opened, or nil.
 func (t *attempt) missedOverlap(owned []string) error {
-	const fewKeys = "the paused replica owned too few keys. Use more --keys"
+	earlier := t.aimer.steps[plan.Overlap]
 	busy := func(key string) bool { return !slices.Contains(t.idle, key) }
 	switch {
 	case slices.ContainsFunc(owned[1:], busy):
 		return t.held.err
-	case len(t.keys) > 1 && t.aimer.steps[plan.Overlap].tries < stepTries-1:
-		return errors.New(fewKeys) // the successor has gained these keys, and is a better victim
+	case earlier.missed() && earlier.err != errFewKeys:
+		return earlier.err // the step applies, although not to this victim
+	case len(t.keys) > 1 && earlier.tries < stepTries-1:
+		return errFewKeys // the successor has gained these keys, and is a better victim
 	}
-	return cmp.Or[error](t.held.err, inapplicable(fewKeys))
+	return cmp.Or[error](t.held.err, inapplicable(errFewKeys.Error()))
 }
 
 // isVictims reports whether the victim seems to own a key. Other keys stall too if it was the leader.

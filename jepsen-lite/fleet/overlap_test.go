@@ -1,6 +1,7 @@
 package fleet
 
 import (
+	"errors"
 	"testing"
 	"time"
 
@@ -31,5 +32,18 @@ func TestOverlapNeedsASecondKeyWithAWrite(t *testing.T) {
 	}
 	if err := try.missedOverlap([]string{"k1", "k3"}); err != nil {
 		t.Error(err)
+	}
+}
+
+func TestVictimWithFewKeysHidesNoEarlierMiss(t *testing.T) {
+	a, _ := testArena(Config{}, r1)
+	try := testAttempt(a, plan.Overlap, time.Hour, 0, "k1", "k2")
+	steps, late := try.aimer.steps, errors.New("too late")
+	steps.add(plan.Overlap, late)
+	for steps.needsAnotherTry(plan.Overlap) {
+		steps.add(plan.Overlap, try.missedOverlap([]string{"k1"}))
+	}
+	if got := steps[plan.Overlap]; !got.missed() || got.err != late {
+		t.Errorf("got %+v, want the first miss", got)
 	}
 }
