@@ -84,12 +84,14 @@ func (r *Runner) Try(ctx context.Context, d *Defect) (*Row, error) {
 // tryStories tells the stories of the defect's package with it and without it.
 func (r *Runner) tryStories(ctx context.Context, d *Defect, dir string) (*Row, error) {
 	row := &Row{Defect: d, Runs: 1}
+	// The defects of a package share its unmodified binary, so the go command links that only once.
+	clean := filepath.Join(r.Dir, "clean-stories", filepath.FromSlash(d.Stories))
 	for _, with := range []struct {
 		planted *Defect
 		folder  string
 		seen    *Seen
-	}{{nil, "clean", &row.Clean}, {d, "planted", &row.Seen}} {
-		binary, err := r.Source.BuildStories(ctx, d.Stories, with.planted, filepath.Join(dir, with.folder))
+	}{{nil, clean, &row.Clean}, {d, filepath.Join(dir, "planted"), &row.Seen}} {
+		binary, err := r.Source.BuildStories(ctx, d.Stories, with.planted, with.folder)
 		start := time.Now()
 		if err == nil {
 			*with.seen, err = r.Source.tellStories(ctx, binary, d)
