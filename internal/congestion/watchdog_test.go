@@ -8,45 +8,46 @@ import (
 	"time"
 )
 
-// countTicks runs n watchdogs for the given number of intervals, and returns the ticks of each.
-func countTicks(n, intervals int) []atomic.Int64 {
-	const interval = 50 * time.Millisecond
-	ticks := make([]atomic.Int64, n)
-	watchdogs := make([]*Watchdog, n)
-	for i := range watchdogs {
-		watchdogs[i] = NewWatchdog(interval, func() { ticks[i].Add(1) })
-		watchdogs[i].Postpone(time.Hour)
-	}
-	for _, w := range watchdogs {
-		w.Postpone(0)
-	}
-	time.Sleep(time.Duration(intervals)*interval - 1)
-	synctest.Wait()
-	for _, w := range watchdogs {
-		w.Stop()
-		w.Stop() // a tick may stop its watchdog again
-	}
-	return ticks
-}
-
 func TestManyWatchdogsShareOneRate(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	synctest.Test(t, func(t *testing.T) {
-		for _, c := range []struct {
-			watchdogs int
-			ticks     int64
-		}{
-			{1, 1000},
-			{10 * watchdogsPerProcessor, 100},
-			{watchdogsPerProcessor, 1000}, // the stopped ones no longer count
-			{2 * watchdogsPerProcessor, 500},
-		} {
-			ticks := countTicks(c.watchdogs, 1000)
-			for i := range ticks {
-				if got := ticks[i].Load(); got != c.ticks {
-					t.Fatalf("watchdog %d of %d ticked %d times, want %d", i, c.watchdogs, got, c.ticks)
-				}
+		var ticks atomic.Int64
+		// The tolerance is over ten standard deviations of the random ticks.
+		wantRate := func(when string, perSecond int64) {
+			t.Helper()
+			const seconds = 50
+			ticks.Store(0)
+			time.Sleep(seconds * time.Second)
+			if got, want := ticks.Load(), perSecond*seconds; got < want*2/3 || got > want*3/2 {
+				t.Errorf("%s, there were %d ticks, want about %d", when, got, want)
 			}
+		}
+		watchdogs := make([]*Watchdog, 10*watchdogsPerCPU)
+		for i := range watchdogs {
+			watchdogs[i] = NewWatchdog(time.Second, func() { ticks.Add(1) })
+			watchdogs[i].Postpone(0)
+		}
+		time.Sleep(30 * time.Minute)
+		wantRate("after they started one by one", watchdogsPerCPU)
+
+		for _, w := range watchdogs {
+			w.Postpone(0)
+		}
+		wantRate("in the first round", watchdogsPerCPU)
+
+		synctest.Wait()
+		for _, w := range watchdogs[1:] {
+			w.Stop()
+		}
+		time.Sleep(30 * time.Minute)
+		wantRate("after all others stopped", 1)
+
+		synctest.Wait()
+		for _, w := range watchdogs {
+			w.Stop()
+		}
+		if n := armedWatchdogs.Load(); n != 0 {
+			t.Errorf("%d stopped watchdogs still count", n)
 		}
 	})
 }
