@@ -37,6 +37,7 @@ func following(t *testing.T, pattern string, once bool, test func(w *worker, r R
 func TestOnlyWholeLinesCount(t *testing.T) {
 	following(t, `job (\d+)$`, true, func(w *worker, r Replica, print func(string)) {
 		for _, text := range []string{"job 1\r\njob ", "2\nother\n", strings.Repeat("x", bufferSize) + "\njob 1", "\n", "job 3\njob 1"} {
+			synctest.Wait() // a poll at the same instant could see only the first page of the text
 			print(text)
 			time.Sleep(2 * pollTime)
 		}
