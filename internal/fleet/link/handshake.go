@@ -23,6 +23,10 @@ const (
 
 	// HandshakeTimeout limits the exchange that verifies a new connection.
 	HandshakeTimeout = 3 * time.Second
+
+	// admitTimeout is the accepting side's limit. The dialer must give up first: it sends a request
+	// right after the last message, and cannot know whether that ran if the connection then closes.
+	admitTimeout = 3 * HandshakeTimeout
 )
 
 // Local is this process's end of its connections to other replicas.
@@ -129,7 +133,7 @@ func (l *Local) greet(conn net.Conn, to Advert, request string) (net.Conn, error
 
 // admit completes the handshake on a connection that has sent hello.
 func (l *Local) admit(conn net.Conn) (net.Conn, error) {
-	if err := conn.SetDeadline(time.Now().Add(HandshakeTimeout)); err != nil {
+	if err := conn.SetDeadline(time.Now().Add(admitTimeout)); err != nil {
 		return nil, err
 	}
 	mode := make([]byte, len(modeTLS))
