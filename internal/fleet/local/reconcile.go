@@ -60,7 +60,7 @@ func (s *Tenants[T]) Observe(changes []tenure.Event) (orders bool) {
 			continue
 		}
 		s.notify(s.lookup(t.Name))
-		s.signal(t.Name, lifecycle.KeysChanged)
+		s.reconcile(t)
 	}
 	if s.table.HasOrphans() {
 		s.checkOrphans()
@@ -116,11 +116,35 @@ func (s *Tenants[T]) yield() {
 	s.mu.Lock()
 }
 
+// reconcile acts on a tenant's keys. The caller holds the lock.
+func (s *Tenants[T]) reconcile(t *state.Tenant) {
+	if t.Planned() {
+		s.planned[t.Name] = struct{}{}
+	} else {
+		delete(s.planned, t.Name)
+	}
+	s.signal(t.Name, lifecycle.KeysChanged)
+}
+
+// checkProposals begins the moves to this replica that could not begin when they were proposed, for
+// example because a member was overdue. The tenant's keys do not change when such a reason ends.
+// The caller holds the lock.
+func (s *Tenants[T]) checkProposals() {
+	for name := range s.planned {
+		t := s.table.Lookup(name)
+		if t == nil || !t.Planned() {
+			delete(s.planned, name)
+		} else if to, _ := t.Proposed(); s.isMe(to) && s.lookup(name).Phase == lifecycle.Absent {
+			s.signal(name, lifecycle.KeysChanged)
+		}
+	}
+}
+
 // reconcileAll acts on the whole table. The caller holds the lock.
 func (s *Tenants[T]) reconcileAll() {
 	for t := range s.table.All() {
 		if s.lookup(t.Name).IsOpen() || t.Planned() || s.isMe(t.Owner) {
-			s.signal(t.Name, lifecycle.KeysChanged)
+			s.reconcile(t)
 		}
 	}
 	s.checkOrphans()
@@ -138,7 +162,7 @@ func (s *Tenants[T]) abortObsolete() {
 	}
 }
 
-// checkLeases regularly finds lost leases, and grants that nothing has adopted.
+// checkLeases regularly finds lost leases, grants that nothing has adopted, and moves that have not begun.
 func (s *Tenants[T]) checkLeases() {
 	every := s.Work.TTL / checksPerTTL
 	for task.Sleep(s.Work.Life, every); !s.stopped(); task.Sleep(s.Work.Life, every) {
@@ -153,6 +177,7 @@ func (s *Tenants[T]) checkLeases() {
 				s.signal(t.Name, lifecycle.KeysChanged)
 			}
 		}
+		s.checkProposals()
 		s.mu.Unlock()
 	}
 }
