@@ -118,11 +118,7 @@ func (s *Tenants[T]) yield() {
 
 // reconcile acts on a tenant's keys. The caller holds the lock.
 func (s *Tenants[T]) reconcile(t *state.Tenant) {
-	if t.Planned() {
-		s.planned[t.Name] = struct{}{}
-	} else {
-		delete(s.planned, t.Name)
-	}
+	s.proposals.note(t)
 	s.signal(t.Name, lifecycle.KeysChanged)
 }
 
@@ -130,12 +126,9 @@ func (s *Tenants[T]) reconcile(t *state.Tenant) {
 // example because a member was overdue. The tenant's keys do not change when such a reason ends.
 // The caller holds the lock.
 func (s *Tenants[T]) checkProposals() {
-	for name := range s.planned {
-		t := s.table.Lookup(name)
-		if t == nil || !t.Planned() {
-			delete(s.planned, name)
-		} else if to, _ := t.Proposed(); s.isMe(to) && s.lookup(name).Phase == lifecycle.Absent {
-			s.signal(name, lifecycle.KeysChanged)
+	for t := range s.proposals.pending(s.table) {
+		if to, _ := t.Proposed(); s.isMe(to) && s.lookup(t.Name).Phase == lifecycle.Absent {
+			s.signal(t.Name, lifecycle.KeysChanged)
 		}
 	}
 }

@@ -110,7 +110,7 @@ type Tenants[T any] struct {
 	none             record[T]               // what lookup returns for a tenant without a record
 	inPhase          [lifecycle.Phases]int   // entries minus exits, by phase
 	watched          map[*record[T]]struct{} // the records that have a change channel
-	planned          map[string]struct{}     // the tenants that may have a proposed move
+	proposals        proposals               // the tenants that may have a proposed move
 	failedRuns       map[string]int          // recent failures of Run, by tenant
 	anyChange        chan struct{}
 	granted          []*record[T] // the next batch to adopt
@@ -133,7 +133,7 @@ func New[T any](cfg Config[T]) *Tenants[T] {
 		log:     &task.SummaryLog{Group: cfg.Work, Logger: cfg.Logger},
 		backlog: make(chan struct{}, 1), orphans: make(chan struct{}, 1),
 		records: make(map[string]*record[T]), watched: make(map[*record[T]]struct{}), failedRuns: make(map[string]int),
-		planned: make(map[string]struct{}),
+		proposals: make(proposals),
 	}
 	awaitLock := func() { s.WithTable(func(*state.Table) {}) }
 	s.crashes = s.newCrashWatch()
