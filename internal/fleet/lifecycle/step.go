@@ -357,7 +357,7 @@ func (s *step) giveBack() {
 	}
 }
 
-// leave makes the tenant absent. A failed attempt is not repeated before the keys change.
+// leave makes the tenant absent. A failed attempt is not repeated before the next KeysChanged event.
 func (s *step) leave() {
 	if s.Aborted {
 		s.do(Reoffer)
