@@ -178,6 +178,12 @@ func TestReusedAddresses(t *testing.T) {
 		if !created.Created || len(other.local.status().Members) != 1 || misled.Lineage().ClusterID != "" {
 			l.Errorf("the clusters mixed: %+v, %+v", other.local.status(), misled.Lineage())
 		}
+		time.Sleep(time.Minute) // every replica surveys the seeds
+		for _, r := range l.running {
+			if rival := r.advisor.rival(); rival != "" {
+				l.Errorf("a cluster with another name counts as a rival: %s", rival)
+			}
+		}
 	})
 }
 
