@@ -67,9 +67,12 @@ func (g gateLog) lead(ctx context.Context, r *service.Replica) {
 	}
 }
 
+// manyPrefix begins the names from manyTenants, and no other name.
+const manyPrefix = "t"
+
 func manyTenants(n int) (names []string) {
 	for i := range n {
-		names = append(names, fmt.Sprint("t", i))
+		names = append(names, fmt.Sprint(manyPrefix, i))
 	}
 	return names
 }

@@ -119,7 +119,9 @@ func runReplica(dir string) error {
 		Close: func(b *book) error { return b.log.Close() },
 		Erase: r.Store().Erase,
 		NextAlarm: func(ctx context.Context, b *book) (due time.Time, err error) {
-			if b.name == "quiet" { // its requests must not need the store
+			// These tenants have no jobs. The requests of "quiet" must not need the store, and
+			// reading the others' schedules would add half again to the store calls that reopen them.
+			if b.name == "quiet" || strings.HasPrefix(b.name, manyPrefix) {
 				return due, nil
 			}
 			err = b.log.Read(ctx, func(uint64) error {
