@@ -124,6 +124,7 @@ func (s *Tenants[T]) reconcile(t *state.Tenant) {
 
 // checkProposals begins the moves to this replica that could not begin when they were proposed, for
 // example because a member was overdue. The tenant's keys do not change when such a reason ends.
+// A failed move for which no bar could be set also repeats, until the planner withdraws it.
 // The caller holds the lock.
 func (s *Tenants[T]) checkProposals() {
 	for t := range s.proposals.pending(s.table) {
