@@ -142,6 +142,24 @@ func TestAutomaticRecoveryAfterTheLossOfEverything(t *testing.T) {
 	})
 }
 
+func TestReportedEpochRisesWithARecovery(t *testing.T) {
+	simulateWithStore(t, func(l storeLab) {
+		l.deploy(1)
+		l.kill(l.running...)
+		old := l.store.record()
+		fresh := l.launchMany(1)[0]
+		for deadline := time.Now().Add(time.Minute); fresh.local.status().HighestEpoch == 0 && time.Now().Before(deadline); {
+			time.Sleep(time.Millisecond)
+			if s := fresh.Seats(); len(s.Predecessors) > 0 && s.HighestEpoch <= old.HighestEpoch {
+				l.Fatalf("the new cluster reports the epoch %d, after %d", s.HighestEpoch, old.HighestEpoch)
+			}
+		}
+		if granted := fresh.local.status().HighestEpoch; granted <= old.HighestEpoch {
+			l.Errorf("the new cluster has granted the epoch %d, after %d", granted, old.HighestEpoch)
+		}
+	})
+}
+
 // The first successor is lost before any of its voters has updated the record.
 func TestRecordHasTheBaseOfAClusterThatNeverConfirmedIt(t *testing.T) {
 	simulateWithStore(t, func(l storeLab) {
