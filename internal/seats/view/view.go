@@ -98,7 +98,9 @@ func (v *View) Learn(s httpapi.Status) {
 	known := &v.known
 	if s.Seats != nil && s.Seats.Name == v.cfg.Name && s.Seats.ClusterID != v.cfg.Abandoned {
 		if known.ClusterID == "" && s.Leader != "" || !v.cfg.Recorded && slices.Contains(s.Seats.Predecessors, known.ClusterID) {
+			highest := max(known.HighestEpoch, s.Seats.HighestEpoch) // a successor may report none yet
 			known.Lineage = s.Seats.Lineage
+			known.HighestEpoch = highest
 			known.Members = s.Seats.Voters
 			known.Reached = false
 		}

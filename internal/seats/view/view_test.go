@@ -58,3 +58,14 @@ func TestFollowedRecordSupersedesTheOldCluster(t *testing.T) {
 		t.Errorf("got the predecessors %q, want %q", got, want)
 	}
 }
+
+// A successor may report no epoch before its first grant. If it is lost then, the next recovery relies on the spares.
+func TestSuccessorLowersNoKnownEpoch(t *testing.T) {
+	const epoch = 1 << 50
+	v := New(Config{Name: "app"})
+	v.Resume(httpapi.Lineage{ClusterID: "a", HighestEpoch: epoch})
+	v.Learn(voter("app", "n1", lineage("b", "a")))
+	if got := v.Lineage(); got.ClusterID != "b" || got.HighestEpoch != epoch {
+		t.Errorf("got %+v, want cluster b with the epoch %d", got, uint64(epoch))
+	}
+}
