@@ -64,7 +64,7 @@ func (b backend) Status() tenure.Status {
 func (b backend) logEnd() httpapi.LogEnd {
 	return httpapi.LogEnd{
 		Predecessors: b.self.Get().Predecessors,
-		HighestEpoch: b.machine.HighestGranted(),
+		HighestEpoch: max(b.machine.HighestGranted(), b.machine.Base()), // a restored cluster can be lost before its first grant
 		LastTerm:     b.raft.LastTerm(),
 		LastIndex:    b.raft.Status().LastIndex,
 	}

@@ -68,6 +68,13 @@ func (m *Machine) Marker() (number uint64, left time.Duration, standing bool) {
 	return number, left, standing
 }
 
+// Base returns the epoch above which this cluster grants.
+func (m *Machine) Base() uint64 {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	return m.state.Base()
+}
+
 // Abandoned looks for one-off tenures that are to be dropped: nobody has renewed
 // them for twice their TTL, while this node led for at least one. After an outage
 // the holders' renewals come first. It looks at some slots from the given one on,

@@ -148,15 +148,13 @@ func TestReportedEpochRisesWithARecovery(t *testing.T) {
 		l.kill(l.running...)
 		old := l.store.record()
 		fresh := l.launchMany(1)[0]
-		for deadline := time.Now().Add(time.Minute); fresh.local.status().HighestEpoch == 0 && time.Now().Before(deadline); {
+		for deadline := time.Now().Add(time.Minute); fresh.Ready() != nil && time.Now().Before(deadline); {
 			time.Sleep(time.Millisecond)
 			if s := fresh.Seats(); len(s.Predecessors) > 0 && s.HighestEpoch <= old.HighestEpoch {
 				l.Fatalf("the new cluster reports the epoch %d, after %d", s.HighestEpoch, old.HighestEpoch)
 			}
 		}
-		if granted := fresh.local.status().HighestEpoch; granted <= old.HighestEpoch {
-			l.Errorf("the new cluster has granted the epoch %d, after %d", granted, old.HighestEpoch)
-		}
+		l.must(fresh.Ready())
 	})
 }
 

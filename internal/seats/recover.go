@@ -224,7 +224,6 @@ func (r *recoverer) lead(ctx context.Context, plan recoveryPlan, own httpapi.Sta
 	if err != nil {
 		return result, err
 	}
-	r.view.RaiseLimits(httpapi.Lineage{HighestEpoch: restored.EpochBase}) // the node reports no epoch before its first grant
 	survivor, _ := plan.survivor()
 	message := "recovered the cluster"
 	if restored.Window > 0 {

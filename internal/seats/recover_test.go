@@ -1,6 +1,7 @@
 package seats
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"net"
@@ -132,6 +133,47 @@ func TestRecoveryWithoutVotersUsesWhatSparesKnow(t *testing.T) {
 		}
 		l.healthy()
 	})
+}
+
+// Only the operator knows the epochs, and the cluster that has received them is lost during its wait.
+func TestSparesRememberTheBaseOfAClusterThatNeverGranted(t *testing.T) {
+	const above = 1 << 40
+	successors := map[string]func(l *lab, backup []byte) Config{
+		"restore": func(l *lab, backup []byte) Config {
+			cfg := l.config()
+			_, err := node.Restore(l.Context(), bytes.NewReader(backup), node.RestoreConfig{ID: cfg.Node.ID, Dir: cfg.Node.Dir, EpochAbove: above, Network: surveyed{}})
+			l.must(err)
+			return cfg
+		},
+		"recovery and crash": func(l *lab, _ []byte) Config {
+			r := l.start(l.config())
+			_, err := l.recover(r, httpapi.RecoverRequest{EpochAbove: above})
+			l.must(err)
+			l.kill(r)
+			return r.cfg
+		},
+	}
+	for name, prepare := range successors {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(l *lab) {
+				l.create(4)
+				spare := l.spares()[0]
+				var backup bytes.Buffer
+				_, err := l.voters()[0].local.node().Backup(l.Context(), &backup)
+				l.must(err)
+				l.lose(l.voters()...)
+
+				successor := l.start(prepare(l, backup.Bytes()))
+				l.until(10*time.Second, "the spare to follow", func() bool { return len(spare.Seats().Predecessors) > 0 })
+				l.lose(successor)
+				result, err := l.recover(spare, httpapi.RecoverRequest{})
+				l.must(err)
+				if result.EpochBase <= above {
+					l.Errorf("epochs start at %d, want above %d", result.EpochBase, uint64(above))
+				}
+			})
+		})
+	}
 }
 
 func TestRecoveryAfterTheLossOfEverything(t *testing.T) {

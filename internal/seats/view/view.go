@@ -98,7 +98,7 @@ func (v *View) Learn(s httpapi.Status) {
 	known := &v.known
 	if s.Seats != nil && s.Seats.Name == v.cfg.Name && s.Seats.ClusterID != v.cfg.Abandoned {
 		if known.ClusterID == "" && s.Leader != "" || !v.cfg.Recorded && slices.Contains(s.Seats.Predecessors, known.ClusterID) {
-			highest := max(known.HighestEpoch, s.Seats.HighestEpoch) // a successor may report none yet
+			highest := max(known.HighestEpoch, s.Seats.HighestEpoch) // a successor on release 0.8.0 reports none before its first grant
 			known.Lineage = s.Seats.Lineage
 			known.HighestEpoch = highest
 			known.Members = s.Seats.Voters

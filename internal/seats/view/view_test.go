@@ -59,7 +59,7 @@ func TestFollowedRecordSupersedesTheOldCluster(t *testing.T) {
 	}
 }
 
-// A successor may report no epoch before its first grant. If it is lost then, the next recovery relies on the spares.
+// A successor on release 0.8.0 reports no epoch before its first grant. If it is lost then, the next recovery relies on the spares.
 func TestSuccessorLowersNoKnownEpoch(t *testing.T) {
 	const epoch = 1 << 50
 	v := New(Config{Name: "app"})
