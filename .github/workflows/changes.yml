@@ -17,6 +17,7 @@ jobs:
         include: # .ci/checks/workflows compares this list with ".ci/run --list"
           - {part: static, minutes: 25}
           - {part: test, minutes: 25}
+          - {part: manual, minutes: 20}
           - {part: host, minutes: 20}
           - {part: sdk, minutes: 20}
           - {part: stores, minutes: 20}
