@@ -153,6 +153,23 @@ func TestRestartedSpareRemembersTheEpochs(t *testing.T) {
 	})
 }
 
+func TestRestartedSpareRemembersLaterEpochs(t *testing.T) {
+	simulate(t, func(l *lab) {
+		const later = 1 << 40
+		l.create(4)
+		spare := l.spares()[0]
+		spare.local.view.RaiseLimits(httpapi.Lineage{HighestEpoch: later}) // as if it had read this from a voter
+		time.Sleep(time.Second)
+
+		l.lose(l.running...)
+		result, err := l.recover(l.start(spare.cfg), httpapi.RecoverRequest{})
+		l.must(err)
+		if result.EpochBase <= later {
+			l.Errorf("epochs start at %d, want above %d", result.EpochBase, uint64(later))
+		}
+	})
+}
+
 func TestNoClockExhaustsTheEpochs(t *testing.T) {
 	if base := bootstrap.EpochBase(time.Date(200_000, 1, 1, 0, 0, 0, 0, time.UTC)); base == 0 || base > tenure.MaxEpoch/100 {
 		t.Errorf("the base is %d", base)
