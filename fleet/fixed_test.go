@@ -164,6 +164,17 @@ func TestCanaryWithAnotherFixedList(t *testing.T) {
 	}
 }
 
+func TestCanaryGetsItsShareWithTheFewestMoves(t *testing.T) {
+	inRollout(t, numbered(0, 24), func(r *rollout) {
+		canary := r.add(numbered(6, 26))
+		time.Sleep(10 * time.Minute)
+		// The canary opens its two new names, and needs four more.
+		if moves := r.count() - 26; moves != 4 || r.loads()[canary.name] != 6 {
+			r.Errorf("%d tenants have moved, want 4, and the loads are %v", moves, r.loads())
+		}
+	})
+}
+
 func TestRestartOfAllReplicasChangesAFixedList(t *testing.T) {
 	for name, stop := range map[string]func(*replica){"after a drain": (*replica).leave, "after a crash": (*replica).kill} {
 		inRollout(t, numbered(0, 12), func(r *rollout) {

@@ -94,14 +94,16 @@ func (p *Planner) situation(table *state.Table, now time.Time) (s situation) {
 		if c.At < 0 || s.Replicas[c.At].Vacate != "" {
 			c.Hash = placement.Hash(t.Name)
 		}
-		c.Tried = len(t.Barred) > 0 && now.Sub(t.Since) < 2*p.Quiet
+		// While the lists differ, a replica is also barred from the tenants that its list lacks.
+		failed := func(b *state.Peer) bool { return !mixed || slices.Contains(t.Listers, b) }
+		c.Tried = slices.ContainsFunc(t.Barred, failed) && now.Sub(t.Since) < 2*p.Quiet
 		for _, b := range t.Barred {
 			if number, ok := numbers[b]; ok {
 				c.Barred = append(c.Barred, number)
 				if len(t.Barred) > 1 {
 					continue // it is the tenant's fault, and who has it may only be trying to open it
 				}
-				if b.Fails() || mixed && !slices.Contains(t.Listers, b) {
+				if b.Fails() || !failed(b) {
 					continue // it is no target anyway, or its list lacks the tenant
 				}
 				if failures[number]++; failures[number] == sick {
