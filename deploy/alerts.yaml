@@ -119,7 +119,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value | humanizePercentage }} of the key quota is used"
-          todo: "Run 'tenure prune' or raise --max-keys. See docs/reference/limits.md."
+          todo: "Run 'tenure prune' or raise --max-keys. See docs/reference/leases.md."
       - alert: TenureLeaseNearlyLost
         expr: min_over_time(tenure_holder_least_ttl_left_ratio[5m]) < 0.2 or increase(tenure_holder_lost_total[5m]) > 0
         labels: {severity: warning}
@@ -197,7 +197,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} fails {{ $value | humanizePercentage }} of its attempts to forward"
-          todo: "Its log has the cause under 'cannot forward a request'. See docs/reference/limits.md."
+          todo: "Its log has the cause under 'cannot forward a request'. See docs/reference/fleet.md."
       - alert: TenureFleetFull
         expr: sum by (job, fleet) (rate(tenure_fleet_refusals_total{reason="full"}[5m])) > 0
         for: 1m

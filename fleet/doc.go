@@ -127,7 +127,7 @@
 //   - Set Config.AlarmTimeout if a call can hang.
 //   - Call [RebuildAlarms], or run 'tenure data wake', in the cases that it lists.
 //
-// docs/reference/limits.md lists the failures of alarms.
+// docs/reference/fleet.md lists the failures of alarms.
 //
 // # Forwarding
 //
