@@ -4,7 +4,7 @@
 #	docker build -f deploy/service.Containerfile -t notes:1 dist
 #
 # The base adds the CA certificates that S3 and PostgreSQL over TLS need.
-FROM gcr.io/distroless/static-debian12
+FROM gcr.io/distroless/static-debian13
 COPY bin/ /usr/local/bin/
 ENV PATH=/usr/local/bin
 USER 7400:7400
