@@ -59,6 +59,13 @@ func main() {
 	flag.DurationVar(&o.hold, "hold", 0, "how long renew-1m holds its leases; setting it skips the doubling (default 5m)")
 	flag.IntVar(&o.million, "million", 0, "how many leases are held instead of a million")
 	flag.IntVar(&o.holders, "holders", 0, "how many holders share the leases of renew-100k and renew-1m (default 100)")
+	flag.Func("events", "comma-separated `names` of the events that the workload events measures (default: all)", func(list string) error {
+		o.events.Names = split(list)
+		return nil
+	})
+	flag.UintVar(&o.events.Rate, "event-rate", 0, "writes per second to each fleet of the workload events (default 80)")
+	flag.UintVar(&o.events.Rounds, "event-rounds", 0, "how often the workload events measures each event (default 3)")
+	flag.UintVar(&o.events.Fleets, "event-fleets", 0, "how many fleets of the workload events run concurrently (default 7)")
 	flag.BoolVar(&o.tiny, "tiny", false, "use tiny sizes, as a smoke test")
 	flag.Parse()
 	if o.out == "" || flag.NArg() > 0 {
@@ -84,6 +91,7 @@ type options struct {
 	only, systems        string
 	hold                 time.Duration
 	million, holders     int
+	events               workload.EventOptions
 }
 
 func (o options) run(ctx context.Context) error {
@@ -91,7 +99,7 @@ func (o options) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	b := &workload.Bench{Sizes: workload.Full(), Log: os.Stderr, Results: report.New(), Systems: split(o.systems)}
+	b := &workload.Bench{Sizes: workload.Full(), Log: os.Stderr, Results: report.New(), Systems: split(o.systems), Events: o.events}
 	if o.quick {
 		b.Sizes = workload.Quick()
 	}

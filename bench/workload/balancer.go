@@ -14,13 +14,17 @@ import (
 const (
 	probeInterval  = 250 * time.Millisecond
 	probeTimeout   = time.Second
-	requestTimeout = 10 * time.Second
+	requestTimeout = 30 * time.Second
 )
 
 // A backend is a replica as its load balancer sees it.
 type backend struct {
 	addr, probe   string
 	listed, ready atomic.Bool
+
+	// A call of abandon cancels awaited, which fails all requests to this backend.
+	awaited context.Context
+	abandon context.CancelFunc
 }
 
 // watch probes the backend while it is listed, until ctx is cancelled.
@@ -53,7 +57,9 @@ func (all balancer) send(ctx context.Context, method, path string) (string, erro
 		if all[i].checkReady() != nil {
 			continue
 		}
+		stop := context.AfterFunc(all[i].awaited, cancel)
 		body, err := fetch(ctx, method, "http://"+all[i].addr+path, "x")
+		stop()
 		if !errors.Is(err, syscall.ECONNREFUSED) {
 			return body, err
 		}

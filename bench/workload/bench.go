@@ -23,6 +23,7 @@ type Bench struct {
 	// Profiles, unless empty, is the folder for profiles of the servers.
 	Profiles string
 	Logs     string // the folder for logs of the servers, likewise
+	Events   EventOptions
 }
 
 // Sizes say how much is measured.

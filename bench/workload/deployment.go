@@ -71,6 +71,7 @@ func newDeployment(ctx context.Context, system, dir string) (*deployment, error)
 			spec.Admin = spec.Addr
 		}
 		p := &pod{backend: backend{addr: spec.Addr, probe: spec.Admin}, spec: spec}
+		p.awaited, p.abandon = context.WithCancel(ctx)
 		d.pods = append(d.pods, p)
 		d.balancer = append(d.balancer, &p.backend)
 		go p.watch(ctx)
@@ -86,6 +87,7 @@ func (d *deployment) originals() []*pod    { return d.pods[:deploymentSize] }
 func (d *deployment) replacements() []*pod { return d.pods[deploymentSize:] }
 
 // prepare starts the replicas, chooses the victim, and returns open tenants of which it owns its share.
+// The victim's tenants come first.
 func (d *deployment) prepare(ctx context.Context) ([]string, error) {
 	if err := d.start(d.originals()...); err != nil {
 		return nil, err
@@ -131,29 +133,51 @@ func (d *deployment) chooseVictim(ctx context.Context) error {
 	return errors.New("no replica leads three voters")
 }
 
-// closedGates counts the gates that have closed at their fences on the original replicas other than the victim.
-func (d *deployment) closedGates(ctx context.Context) (total float64, err error) {
+// survivorMetrics describe the original replicas other than the victim.
+type survivorMetrics struct {
+	closedGates int // This counts the gates that have closed at their fences.
+	term        int // This is the highest Raft term.
+}
+
+var (
+	fencedTotal = regexp.MustCompile(`(?m)^tenure_holder_fenced_total\S* (\d+)$`)
+	raftTerm    = regexp.MustCompile(`(?m)^tenure_term (\d+)$`)
+)
+
+// add includes the metrics of one replica. A spare has no term.
+func (s *survivorMetrics) add(metrics string) error {
+	counts := fencedTotal.FindAllStringSubmatch(metrics, -1)
+	if counts == nil {
+		return errors.New("no metric counts closed gates")
+	}
+	for _, count := range counts {
+		n, _ := strconv.Atoi(count[1]) // It has only digits.
+		s.closedGates += n
+	}
+	if term := raftTerm.FindStringSubmatch(metrics); term != nil {
+		n, _ := strconv.Atoi(term[1]) // It has only digits.
+		s.term = max(s.term, n)
+	}
+	return nil
+}
+
+// readSurvivors returns the survivors' metrics, which are zero for the stateless service.
+func (d *deployment) readSurvivors(ctx context.Context) (survivorMetrics, error) {
+	var s survivorMetrics
 	for _, p := range d.originals() {
-		if p == d.victim {
+		if p == d.victim || p.spec.System == replica.Stateless {
 			continue
 		}
 		metrics, err := fetch(ctx, http.MethodGet, "http://"+p.probe+"/metrics", "")
+		if err == nil {
+			err = s.add(metrics)
+		}
 		if err != nil {
-			return 0, err
-		}
-		counts := fencedTotal.FindAllStringSubmatch(metrics, -1)
-		if counts == nil {
-			return 0, fmt.Errorf("the metrics of %s do not count closed gates", p.probe)
-		}
-		for _, count := range counts {
-			n, _ := strconv.ParseFloat(count[1], 64) // it has only digits
-			total += n
+			return s, fmt.Errorf("read the metrics of %s: %w", p.probe, err)
 		}
 	}
-	return total, nil
+	return s, nil
 }
-
-var fencedTotal = regexp.MustCompile(`(?m)^tenure_holder_fenced_total\S* (\d+)$`)
 
 func (d *deployment) start(pods ...*pod) error {
 	return inParallel(len(pods), func(i int) (err error) {

@@ -1,17 +1,23 @@
 package workload
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
+	"slices"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
 )
 
 const (
-	eventFleets  = 7               // that run concurrently
+	defaultEventRate   = 80
+	defaultEventRounds = 3
+	defaultEventFleets = 7
+
 	eventTimeout = 3 * time.Minute // for one event, including the start of its fleet
 	eventWarmup  = 2 * time.Second
 	aftermath    = 5 * time.Second // for which the writes continue once all tenants are served again
@@ -20,7 +26,23 @@ const (
 // shortTTL is the service on Tenure with a TTL of 3 s.
 const shortTTL = "tenure-ttl-3s"
 
-const deadHost = "dead-host"
+// These events remove the victim permanently, and leave the other replicas running.
+const (
+	crash    = "crash"
+	deadHost = "dead-host"
+)
+
+// EventOptions configure the workload "events". A zero field selects its default.
+type EventOptions struct {
+	// Names lists the events to measure. The default is all of them.
+	Names []string
+	// Rate is the number of writes per second to each fleet. The default is 80.
+	Rate uint
+	// Rounds is how often each event is measured. The default is 3, or Sizes.Rounds if that is less.
+	Rounds uint
+	// Fleets is the number of fleets that run concurrently. The default is 7.
+	Fleets uint
+}
 
 // An event is something that happens to a deployment while its tenants write.
 type event struct {
@@ -41,7 +63,7 @@ var allEvents = []event{
 	{"store-10s", func(d *deployment, ctx context.Context) error { return d.interruptStore(ctx, 10*time.Second) }},
 	{"rollout", (*deployment).rollOut},
 	{deadHost, func(d *deployment, _ context.Context) error { return d.victim.process.Signal(syscall.SIGSTOP) }},
-	{"crash", func(d *deployment, _ context.Context) error {
+	{crash, func(d *deployment, _ context.Context) error {
 		d.victim.process.Kill()
 		return nil
 	}},
@@ -54,14 +76,36 @@ var allEvents = []event{
 	}},
 }
 
+// chooseEvents returns the named events, or all events if names is empty.
+func chooseEvents(names []string) ([]event, error) {
+	var chosen []event
+	var known []string
+	for _, e := range allEvents {
+		known = append(known, e.name)
+		if len(names) == 0 || slices.Contains(names, e.name) {
+			chosen = append(chosen, e)
+		}
+	}
+	for _, name := range names {
+		if !slices.Contains(known, name) {
+			return nil, fmt.Errorf("invalid --events %q: choose from %s", name, strings.Join(known, ", "))
+		}
+	}
+	return chosen, nil
+}
+
 // events measures what each event costs the tenants of a service on Tenure, and those of a stateless one.
 func (b *Bench) events(ctx context.Context) error {
+	chosen, err := chooseEvents(b.Events.Names)
+	if err != nil {
+		return err
+	}
 	if os.Getenv("DURABLE_POSTGRES") == "" {
 		return errNoServers
 	}
 	var runs []func() error
-	for range min(b.Rounds, 3) {
-		for _, e := range allEvents {
+	for range cmp.Or(int(b.Events.Rounds), min(b.Rounds, defaultEventRounds)) {
+		for _, e := range chosen {
 			for _, system := range b.only("tenure", shortTTL, stateless) {
 				runs = append(runs, func() error {
 					if err := b.measureEvent(ctx, e, system); err != nil {
@@ -73,7 +117,7 @@ func (b *Bench) events(ctx context.Context) error {
 		}
 	}
 	errs := make([]error, len(runs))
-	slots := make(chan struct{}, eventFleets)
+	slots := make(chan struct{}, cmp.Or(b.Events.Fleets, defaultEventFleets))
 	var running sync.WaitGroup
 	for i := 0; i < len(runs) && ctx.Err() == nil; i++ {
 		slots <- struct{}{}
@@ -98,8 +142,12 @@ func (b *Bench) measureEvent(ctx context.Context, e event, system string) error 
 	if err != nil {
 		return fmt.Errorf("start the fleet: %w", err)
 	}
+	before, err := d.readSurvivors(ctx)
+	if err != nil {
+		return err
+	}
 
-	w := startWriters(ctx, d.balancer.send, tenants)
+	w := startWriters(ctx, d.balancer.send, tenants, cmp.Or(b.Events.Rate, defaultEventRate))
 	time.Sleep(eventWarmup)
 	err = e.cause(d, ctx)
 	if err == nil {
@@ -109,6 +157,9 @@ func (b *Bench) measureEvent(ctx context.Context, e event, system string) error 
 	if err == nil {
 		err = w.awaitServed(ctx) // a pause counts only once it has ended
 	}
+	if e.name == deadHost {
+		d.victim.abandon() // The requests that were sent to it could only time out.
+	}
 	w.stop()
 	if err != nil {
 		return errors.Join(err, w.firstFailure)
@@ -116,15 +167,30 @@ func (b *Bench) measureEvent(ctx context.Context, e event, system string) error 
 	if err := w.verify(ctx); err != nil {
 		return err
 	}
-	b.logf("%s on %s: paused for %.2f s; %d writes failed, first: %v", e.name, system, w.longestPause.Seconds(), w.failed, w.firstFailure)
-	b.Results.Add("events/"+e.name+"/pause", system, "s", w.longestPause.Seconds())
-	b.Results.Add("events/"+e.name+"/failed", system, "requests", float64(w.failed))
-	if e.name != deadHost || system == stateless {
+	record := func(name, unit string, value float64) {
+		b.logf("%s on %s: %s: %.6g %s", e.name, system, name, value, unit)
+		b.Results.Add("events/"+e.name+"/"+name, system, unit, value)
+	}
+	if w.firstFailure != nil {
+		b.logf("%s on %s: first failure: %v", e.name, system, w.firstFailure)
+	}
+	record("pause", "s", w.longestPause.Seconds())
+	record("failed", "requests", float64(failedWrites(w.tenants)))
+	if system == stateless {
 		return nil
 	}
-	closed, err := d.closedGates(ctx)
-	b.Results.Add("events/"+e.name+"/closed-gates-of-survivors", system, "gates", closed)
-	return err
+	record("failed-not-applied", "requests", float64(w.notApplied))
+	if e.name != crash && e.name != deadHost {
+		return nil
+	}
+	record("failed-of-survivors", "requests", float64(failedWrites(w.tenants[tenantsPerReplica:])))
+	after, err := d.readSurvivors(ctx)
+	if err != nil {
+		return err
+	}
+	record("closed-gates-of-survivors", "gates", float64(after.closedGates-before.closedGates))
+	record("elections", "terms", float64(after.term-before.term))
+	return nil
 }
 
 // pollUntil calls check until it returns nil, and returns its last error if ctx is cancelled first.

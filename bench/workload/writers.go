@@ -7,11 +7,10 @@ import (
 	"fmt"
 	"net/http"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 )
-
-const writeInterval = 100 * time.Millisecond // of each tenant
 
 // writers write new notes on a fixed schedule, without waiting for responses, and never repeat one.
 type writers struct {
@@ -22,18 +21,20 @@ type writers struct {
 
 	mu           sync.Mutex // also of the tenants
 	longestPause time.Duration
-	failed       int
+	notApplied   int // This counts the failed writes whose response says that they did not run.
 	firstFailure error
 }
 
 type writingTenant struct {
 	path     string
+	failed   int
 	acked    []string  // the IDs of its notes
 	lastAck  time.Time // or the start of the writers
 	lastSent time.Time // of the write that was acknowledged last
 }
 
-func startWriters(ctx context.Context, send func(context.Context, string, string) (string, error), tenants []string) *writers {
+// startWriters sends rate writes per second, to the tenants in turn.
+func startWriters(ctx context.Context, send func(context.Context, string, string) (string, error), tenants []string, rate uint) *writers {
 	w := &writers{send: send, stopped: make(chan struct{})}
 	for _, name := range tenants {
 		w.tenants = append(w.tenants, &writingTenant{path: "/notes/" + name, lastAck: time.Now()})
@@ -41,7 +42,7 @@ func startWriters(ctx context.Context, send func(context.Context, string, string
 	w.running.Go(func() {
 		due := time.Now()
 		for n := 0; ; n++ {
-			due = due.Add(writeInterval / time.Duration(len(tenants)))
+			due = due.Add(time.Second / time.Duration(rate))
 			select {
 			case <-time.After(time.Until(due)): // a ticker would skip writes on a busy machine
 				w.running.Go(func() { w.write(ctx, w.tenants[n%len(tenants)], strconv.Itoa(n)) })
@@ -59,7 +60,10 @@ func (w *writers) write(ctx context.Context, t *writingTenant, id string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if err != nil {
-		w.failed++
+		t.failed++
+		if strings.Contains(err.Error(), "not applied") {
+			w.notApplied++
+		}
 		w.firstFailure = cmp.Or(w.firstFailure, err)
 		return
 	}
@@ -88,6 +92,15 @@ func (w *writers) awaitServed(ctx context.Context) error {
 func (w *writers) stop() {
 	close(w.stopped)
 	w.running.Wait()
+}
+
+// failedWrites returns the sum over the tenants. Their writers must have stopped.
+func failedWrites(tenants []*writingTenant) int {
+	total := 0
+	for _, t := range tenants {
+		total += t.failed
+	}
+	return total
 }
 
 // verify fails if an acknowledged write is missing. The writers must have stopped.
