@@ -143,7 +143,7 @@ func (f *Fleet[T]) invoke(ctx context.Context, c invocation) (result []byte, fai
 	if err != nil {
 		return nil, newCallError(c, NotExecuted, &tenure.InvalidError{Field: "argument", Value: "JSON", Bound: fmt.Sprintf("decodable by replica %s: %v", f.cfg.Replica, err)})
 	}
-	call := Call[T]{Tenant: c.tenant, Method: c.method, Serve: func(ctx context.Context, t T, _ *holder.Lease) (err error) {
+	call := Call[T]{Tenant: c.tenant, Method: c.method, Size: 2 * len(c.argument), Serve: func(ctx context.Context, t T, _ *holder.Lease) (err error) {
 		result, err = work(ctx, t)
 		return err
 	}}

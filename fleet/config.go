@@ -145,13 +145,17 @@ type Config[T any] struct {
 	AlarmTimeout time.Duration
 
 	// Patience is how long a request waits for its tenant, and how long Close may take.
-	// Running requests get 80% of it to finish before a close. Streams get
-	// that time only while the tenant can still be served. 0 is DefaultPatience.
+	// Running requests get 80% of it to finish before a close.
+	//
+	// With 0 it is 5 s, and two times are longer. A request waits for as long as its tenant is
+	// moving, or is getting a successor for a dead owner. A planned move lets a finite request
+	// run to an age of 15 s. Any other value, even DefaultPatience, limits both times.
 	Patience time.Duration
 	// Grace is how long a drain or a move waits for a tenant's running requests, streams and
-	// jobs, if they need more than their share of Patience. The tenant serves new requests
-	// meanwhile, and starts alarms and jobs during the first half. A stream that never ends
-	// uses all of it. It does not apply to a deletion, a reopening, hung work, or a lost lease
+	// jobs, in addition to the time that Patience describes. The tenant serves new requests
+	// meanwhile, except that a tenant with requests of over 12 s may hold them in the second half.
+	// It starts alarms and jobs during the first half. A stream that never ends uses all of the time.
+	// It does not apply to a deletion, a reopening, hung work, or a lost lease
 	// or store. It also extends the time that a cancelled Run gets, for any close. Give all
 	// replicas the same value.
 	Grace time.Duration

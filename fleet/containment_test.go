@@ -351,7 +351,7 @@ func TestCallsBetweenTenantsInADrain(t *testing.T) {
 	}
 }
 
-func TestStreamsCostADrainOneGracePeriod(t *testing.T) {
+func TestEndlessRequestsDelayADrainOnce(t *testing.T) {
 	skipIfShort(t)
 	inWorld(t, 1, 400, asIs, func(w *world, all []*replica) {
 		for _, name := range w.names {
@@ -359,9 +359,7 @@ func TestStreamsCostADrainOneGracePeriod(t *testing.T) {
 		}
 		w.join("r2")
 		time.Sleep(time.Second)
-		start := time.Now()
-		w.must(all[0].drain())
-		if took := time.Since(start); took < 3*time.Second || took > fleet.DefaultPatience {
+		if took := all[0].timeDrain(); took < 14*time.Second || took > 16*time.Second {
 			t.Errorf("the drain took %v of virtual time", took)
 		}
 	})

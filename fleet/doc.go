@@ -31,7 +31,8 @@
 //
 // A planned move pauses a tenant for its running requests, Close, Open and a few
 // commits. New requests wait meanwhile. A request is retried only if it was not executed,
-// except that a forwarded GET, HEAD, OPTIONS or TRACE can run twice.
+// except that a forwarded GET, HEAD, OPTIONS or TRACE can run twice, and that [Fleet.Handle]
+// repeats a GET or HEAD that it has cancelled up to 10 times.
 //
 // # Tenants and callbacks
 //

@@ -18,6 +18,9 @@ import (
 // or request hangs, Drain waits until its lease has expired. If ctx is cancelled, Drain
 // returns its error and leaves the remaining tenants to Close.
 //
+// Finite requests get time to finish, as Config.Patience describes. If ctx has a deadline, that
+// time ends 3 s before it. Allow 25 s, so that no request of up to 15 s is cancelled.
+//
 // An [OnDemand] tenant that has been idle for a minute is closed instead of moved.
 //
 // The error names every tenant whose Close failed or still hangs, and wraps the causes.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
+	"runtime/debug"
 	"strconv"
 	"sync"
 	"time"
@@ -19,7 +20,9 @@ import (
 	"example.com/tenure/internal/fleet/state"
 	"example.com/tenure/internal/fleet/stats"
 	"example.com/tenure/internal/fleet/task"
+	"example.com/tenure/internal/fleet/waiting"
 	"example.com/tenure/internal/logqueue"
+	"example.com/tenure/internal/memory"
 )
 
 // A Fleet is this process's membership in a fleet: a replica that serves the tenants
@@ -64,6 +67,7 @@ var ErrClosed = local.ErrClosed
 func Join[T any](ctx context.Context, cfg Config[T]) (*Fleet[T], error) {
 	defaultTransport := cfg.Transport == nil
 	ownTTL := cfg.TTL != 0
+	patient := cfg.Patience == 0
 	cfg, err := cfg.validate()
 	if err != nil {
 		return nil, err
@@ -78,6 +82,7 @@ func Join[T any](ctx context.Context, cfg Config[T]) (*Fleet[T], error) {
 		attrs: url.Values{state.AttrProtocol: {state.Protocol}, state.AttrClock: {state.ClockRight}}, reannounce: make(chan struct{}, 1),
 		clock: cmp.Or(extras.Clock, clocks.New(time.Now)),
 	}
+	f.attrs.Set(state.AttrJoined, strconv.FormatInt(time.Now().UnixMilli(), 36))
 	f.attrs.Set(state.AttrClockHost, clocks.Host())
 	if demand != nil {
 		f.attrs.Set(state.AttrDemand, strconv.Itoa(demand.MaxOpen))
@@ -102,7 +107,7 @@ func Join[T any](ctx context.Context, cfg Config[T]) (*Fleet[T], error) {
 	f.life, f.end = context.WithCancelCause(context.Background())
 	f.leaving, f.startLeaving = context.WithCancel(f.life)
 	f.drained, f.markDrained = context.WithCancel(f.life)
-	f.initPeers(extras.Listens)
+	f.initPeers(extras.Listens, patient)
 	if defaultTransport {
 		f.peers.local.Dialer = &defaultDialer
 	}
@@ -118,6 +123,8 @@ func Join[T any](ctx context.Context, cfg Config[T]) (*Fleet[T], error) {
 		MaxOpening: cfg.MaxOpening, MaxClosing: cfg.MaxClosing, Demand: demand, MayBeListed: cfg.Tenants.filter(), Elsewhere: refer,
 		Affinity: f.affinity(), Budget: extras.Budget, Grace: cfg.Grace, SocketIdle: cfg.SocketIdle, HungAfter: cfg.HungAfter,
 		AnnounceFailing: f.announceFailing, Fixed: cfg.Tenants.fixed,
+		Patient: patient, Room: waiting.NewRoom(min(memory.HardLimit(), debug.SetMemoryLimit(-1))), Outages: new(waiting.Outages),
+		Lookout: &waiting.Lookout{Work: f.work, List: cfg.Cluster.List, Members: f.keys.Members()},
 	})
 	f.planner = planner.New(planner.Config{
 		Store: cfg.Cluster, Holder: f.holder, Keys: f.keys, WithTable: f.tenants.WithTable, Work: f.work, Logger: cfg.Logger,

@@ -11,6 +11,7 @@ import (
 	"example.com/tenure"
 	"example.com/tenure/internal/fleet/httpproxy"
 	"example.com/tenure/internal/fleet/local"
+	"example.com/tenure/internal/fleet/waiting"
 )
 
 // PathValue returns a function for [Fleet.Handle] that finds the tenant in a
@@ -35,28 +36,32 @@ func PathValue(name string) func(*http.Request) string {
 
 // Handle returns a handler for tenants' requests. Any replica accepts any request,
 // and forwards it if another replica serves the tenant. A request for a tenant
-// that is moving waits for up to Patience.
+// that is changing its owner waits, as Config.Patience describes. A CONNECT request that
+// would have to be forwarded gets 501.
 //
 // The response of serve is buffered until a second lease check passes. A response
 // that is flushed or exceeds 1 MiB is sent in pieces, each after a check. The
 // request's context is cancelled when the lease ends, and when the tenant must
 // move and has waited long enough. The body cannot be read after that, and a stream
-// stays writable for 10% of Patience. A response that is hijacked, or flushed without a
-// Content-Length, is a stream: see [BeforeSend].
+// stays writable for 10% of Patience.
 //
-// serve need not know about moves. If the fleet has cancelled a request and serve
-// returns nil, the result depends on what serve has done:
-//   - A GET or HEAD without a body that has sent nothing runs again on the next owner, up to
-//     10 times, unless it has status 204 or 304. It also runs again after an error. serve must
-//     therefore not modify the request.
-//   - Another request gets the status and body that serve has written. An empty 200 becomes 503.
+// serve need not know about moves. Like [http.Server.Shutdown], a planned move lets a request
+// finish, by default up to an age of 15 s. It does not wait for a subscription: a hijacked
+// connection, the event stream of a GET, a stream of gRPC or Connect without a deadline, or a
+// request that has called [BeforeSend].
+//
+// If the fleet cancels a request and serve cannot have noticed, the client gets the response as
+// usual. serve can notice through its context, or through a failed read or write. In that case:
+//   - A GET or HEAD without a body that has sent nothing runs again on the next owner, with its
+//     original header and up to 10 times, unless it has status 204 or 304.
+//   - Another request that has sent nothing gets 503, unless serve has set a status of 500 or above.
 //   - A response that has been sent in part is aborted, unless it has its whole Content-Length or
 //     is the event stream of a GET. A gRPC status is sent, but not an OK that follows the cancellation.
 //
-// A request lasts until its hijacked connection is closed, even if serve returns earlier. That
-// connection is closed 10% of Patience after a cancellation, and at a write without the lease.
-// The tenant closes after another 10%, even if serve still runs. The connection has the optional
-// methods of the server's connection, but is no [*net.TCPConn].
+// A hijacked connection keeps its tenant open until it is closed, even after serve and the returned
+// handler have returned. It is closed 10% of Patience after a cancellation, and the tenant closes after
+// another 10%, even if serve still runs. On a server that uses [Fleet.Listener], each write to the
+// connection checks the lease. On another server, call [BeforeSend] before each message.
 //
 // serve must respond through its own ResponseWriter. Put a router inside Handle, and not
 // Handle into the middleware of a router that keeps the writer in a context, as gin does.
@@ -135,6 +140,9 @@ func (f *Fleet[T]) handler(tenant func(*http.Request) string, run func(*http.Req
 		}
 		if status == http.StatusServiceUnavailable {
 			w.Header().Set("Retry-After", "1")
+		}
+		if errors.Is(err, waiting.ErrFull) && !x.Forwarded && r.ProtoMajor == 1 {
+			w.Header().Set("Connection", "close") // an idle connection takes half as much memory as a waiting request
 		}
 		switch {
 		case status == http.StatusNotFound && outcome == NotExecuted:

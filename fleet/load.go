@@ -137,7 +137,7 @@ func (m *monitor[T]) publish() {
 	defer survey.Stop()
 	defer rotate.Stop()
 	var signs task.Signs
-	var loadKeys, problemKeys []string
+	var loadKeys, problemKeys, longKeys []string
 	var problems []load.Problem
 	var replies map[string]string
 	for seq := uint64(1); ; seq++ {
@@ -155,12 +155,13 @@ func (m *monitor[T]) publish() {
 				loadKeys = append(loadKeys, load.Report{Seq: seq, Busiest: busiest}.Key(prefix))
 			}
 		case <-survey.C:
+			longKeys = load.LongRequestKeys(prefix, f.tenants.WithLongRequests())
 			problems, problemKeys = m.survey(problems), nil
 			for _, p := range problems {
 				problemKeys = append(problemKeys, load.Report{Problem: &p}.Key(prefix))
 			}
 		}
-		keys := slices.Concat(loadKeys, problemKeys)
+		keys := slices.Concat(loadKeys, problemKeys, longKeys)
 		replies = m.followOrders(replies)
 		for _, key := range replies {
 			keys = append(keys, key)

@@ -76,7 +76,11 @@ func tell(listener chan<- error, err error) {
 func (f *Fleet[T]) memberKey() string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.keys.Member(f.me, state.Member{Addr: f.cfg.Addr, Version: f.cfg.Version, Leaving: f.leaves()}, f.attrs)
+	member := state.Member{Addr: f.cfg.Addr, Version: f.cfg.Version, Leaving: f.leaves()}
+	if len(f.keys.Member(f.me, member, f.attrs)) > tenure.MaxKeyBytes {
+		f.attrs.Del(state.AttrJoined) // it only saves moves
+	}
+	return f.keys.Member(f.me, member, f.attrs)
 }
 
 // setAttr sets a parameter of the member key. It does not wait for the announcement.

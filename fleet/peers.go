@@ -4,12 +4,12 @@ import (
 	"context"
 	"fmt"
 	"net"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"example.com/tenure/internal/fleet/httpproxy"
 	"example.com/tenure/internal/fleet/link"
+	"example.com/tenure/internal/fleet/local"
 	"example.com/tenure/internal/fleet/task"
 )
 
@@ -26,13 +26,12 @@ type peers struct {
 	lastWarning atomic.Pointer[time.Time]
 	outages     atomic.Pointer[map[string]outage] // of the latest round of probes, by owner
 	evidence    evidence
-	redials     sync.Map // of *redial, by owner
 
 	forwarded task.Lull // interrupted by each request that is forwarded here while this replica leaves
 }
 
 // initPeers runs in Join, before the replica announces itself.
-func (f *Fleet[T]) initPeers(listens bool) {
+func (f *Fleet[T]) initPeers(listens, patient bool) {
 	cfg, p := &f.cfg, &f.peers
 	p.advert = link.NewAdvert() + link.Admits
 	p.local = link.Local{Identity: p.advert.Identity(), Dial: defaultDialer.DialContext}
@@ -57,8 +56,13 @@ func (f *Fleet[T]) initPeers(listens bool) {
 	p.proxy = httpproxy.Proxy{
 		Local: &p.local, Transport: cfg.Transport, Replica: cfg.Replica, Addr: cfg.Addr, Version: cfg.Version, Gateway: cfg.Open == nil,
 		Patience: cfg.Patience, TTL: cfg.TTL, Drained: drained, Inject: cfg.Propagator.Inject,
+		Moves: func(tenant string) bool { return f.tenants.Moves(tenant) },
 	}
-	p.proxy.Streams = httpproxy.Streams{Emptied: f.drained, SocketIdle: cfg.SocketIdle, Cut: func(route string) {
+	finishTime := cfg.Patience
+	if patient {
+		finishTime = local.FinishTime + cfg.Grace
+	}
+	p.proxy.Streams = httpproxy.Streams{Emptied: f.drained, SocketIdle: cfg.SocketIdle, FinishTime: finishTime, Cut: func(route string) {
 		cfg.Logger.Warn("cancelled a forwarded stream to shut down", "route", route)
 	}}
 	f.attrs.Set(advertAttr, string(p.advert))

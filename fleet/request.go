@@ -51,7 +51,7 @@ func (e *ElsewhereError) Error() string {
 
 // Do calls work with the tenant's state, between two checks of its lease. After nil, no
 // other replica can have served the tenant meanwhile, so the work may be acknowledged.
-// Do waits for up to Patience while the tenant opens or moves here. It does not forward.
+// Do waits while the tenant opens or moves, as Config.Patience describes. It does not forward.
 //
 // The error is that of work, or:
 //   - an [*ElsewhereError] if another replica serves the tenant or should open it
@@ -80,6 +80,7 @@ func (f *Fleet[T]) syncCaller(ctx context.Context, callee string) error {
 }
 
 func (f *Fleet[T]) do(ctx context.Context, q *local.Query, work func(ctx context.Context, t T) error) error {
+	defer q.End()
 	began := time.Now()
 	request, err := f.enter(ctx, q, nil)
 	if err != nil {
@@ -95,8 +96,8 @@ func (f *Fleet[T]) do(ctx context.Context, q *local.Query, work func(ctx context
 // Config.Sync and then checks the lease. ctx is the context that [Fleet.Do] or
 // [Fleet.Route] passed to the call. [Fleet.Handle] does this for HTTP responses.
 //
-// It also marks the call as a stream, which is cancelled as soon as a close holds the
-// tenant's other requests. A long poll calls it before it waits, so as not to stall them.
+// It also marks the call as a subscription, which a move cancels instead of waiting for its end, as
+// soon as it holds the tenant's other requests. A long poll calls it before it waits, so as not to stall them.
 func BeforeSend(ctx context.Context) error {
 	gate := local.GateOf(ctx)
 	if gate == nil {

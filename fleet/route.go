@@ -39,6 +39,9 @@ type Call[T any] struct {
 	Tenant string
 	// Method names the kind of call, such as an HTTP pattern or a gRPC method.
 	Method string
+	// Size is the memory of the call's arguments in bytes, if that is known. It counts toward the
+	// limit on requests that wait for a new owner.
+	Size int
 	// Serve runs the call on this replica, like the work of [Fleet.Do]. A call
 	// that sends results before it returns must call [BeforeSend] before each.
 	Serve func(ctx context.Context, t T, lease *holder.Lease) error
@@ -95,7 +98,7 @@ func (c *Call[T]) forward(ctx context.Context, to Hop) (Outcome, error) {
 }
 
 // Route runs a call on the replica that serves its tenant, at most once. It waits
-// and retries for up to Patience while the tenant moves. It is the routing loop of
+// and retries while the tenant moves, as Config.Patience describes. It is the routing loop of
 // [Fleet.Handle], for use by other transports.
 //
 // The errors are those of [Fleet.Do] and of Call.Forward. Without Forward, a
@@ -110,9 +113,11 @@ func (f *Fleet[T]) Route(ctx context.Context, c Call[T]) (outcome Outcome, err e
 	if !c.forwards() && f.leaves() {
 		f.peers.forwarded.Interrupt()
 	}
-	q, began := &local.Query{Tenant: c.Tenant, Route: c.Method, Create: c.create}, time.Now()
+	q, began := &local.Query{Tenant: c.Tenant, Route: c.Method, Create: c.create, Forwards: c.forwards(), Size: c.Size}, time.Now()
+	defer q.End()
 	if c.exchange != nil {
 		q.Entry = c.exchange.Entry
+		q.Client = c.exchange
 	} else if c.create && local.IsArrival(ctx) {
 		q.Entry = f.cfg.Replica
 	}
@@ -121,7 +126,6 @@ func (f *Fleet[T]) Route(ctx context.Context, c Call[T]) (outcome Outcome, err e
 			f.monitor.refused(c.Tenant, began, err)
 		}
 	}()
-	var down *redial // of the owner that the last attempt could not reach
 	for pause := firstPause; ; pause = min(2*pause, longestPause) {
 		outcome, err := f.runHere(ctx, q, c)
 		to, moved := err.(*ElsewhereError)
@@ -131,14 +135,12 @@ func (f *Fleet[T]) Route(ctx context.Context, c Call[T]) (outcome Outcome, err e
 		if q.Deadline.IsZero() {
 			q.Deadline = time.Now().Add(f.cfg.Patience)
 		}
-		if down.awaits(to) {
-			if stopped := f.pause(ctx, q, to, pause); stopped != nil {
-				return NotExecuted, notForwarded(q, to, down.cause, stopped)
-			}
-			continue
-		}
+		sent := time.Now()
 		f.metrics.Forwarded()
 		outcome, err = c.forward(ctx, Hop{Owner: to.Owner, to: to, local: &f.peers.local})
+		if outcome == Done {
+			f.tenants.Outages.End(q.Path())
+		}
 		if outcome == Done || outcome == NotExecuted && to.decides && errors.Is(err, ErrNoTenant) { // no replica knows better
 			return outcome, err
 		}
@@ -151,20 +153,41 @@ func (f *Fleet[T]) Route(ctx context.Context, c Call[T]) (outcome Outcome, err e
 		if errors.Is(err, tenure.ErrUnavailable) {
 			return NotExecuted, err
 		}
-		down = f.redialAfter(to, err)
+		if refused := f.prepareRetry(ctx, q, to, sent, err); refused != nil {
+			return NotExecuted, refused
+		}
 		if stopped := f.pause(ctx, q, to, pause); stopped != nil {
-			return NotExecuted, notForwarded(q, to, err, stopped)
+			return NotExecuted, &tenure.UnavailableError{Key: q.Tenant, Reason: cannotForward(to, err), Err: stopped}
 		}
 	}
 }
 
-// notForwarded returns the error of a call that has stopped waiting for its owner. last may be nil.
-func notForwarded(q *local.Query, to *ElsewhereError, last, stopped error) error {
-	reason := "cannot forward to replica " + to.Owner.Replica
-	if last != nil {
-		reason += " (" + last.Error() + ")" // as text: a stale ErrNoTenant must not match
+// prepareRetry follows an attempt that has not run because of cause. It returns an error if the
+// call cannot wait for another attempt.
+func (f *Fleet[T]) prepareRetry(ctx context.Context, q *local.Query, to *ElsewhereError, sent time.Time, cause error) error {
+	replaced := errors.Is(cause, link.ErrIdentity) && to.advert.Has(link.Handshake)
+	switch {
+	case ctx.Err() != nil: // a dial that the caller has cancelled says nothing about the owner
+		return nil
+	case replaced || errors.Is(cause, link.ErrUnreachable):
+		f.tenants.Outages.Begin(f.work, q.Path(), cannotForward(to, cause), func(ctx context.Context) error { return f.probe(ctx, to, false) })
+		return f.tenants.NotDelivered(q)
 	}
-	return &tenure.UnavailableError{Key: q.Tenant, Reason: reason, Err: stopped}
+	f.tenants.Declined(ctx, q, sent)
+	if errors.Is(cause, httpproxy.ErrMoved) || errors.Is(cause, ErrNoTenant) {
+		return nil
+	}
+	return f.tenants.NotDelivered(q) // the error of another transport can mean either
+}
+
+// cannotForward returns the reason of a call that has stopped waiting for its owner. The cause is
+// only text, because a stale ErrNoTenant must not match.
+func cannotForward(to *ElsewhereError, cause error) string {
+	reason := "cannot forward to replica " + to.Owner.Replica
+	if cause != nil {
+		reason += " (" + cause.Error() + ")"
+	}
+	return reason
 }
 
 // runHere runs a call on this replica, or returns NotExecuted and the reason.
@@ -188,6 +211,11 @@ func (f *Fleet[T]) runHere(ctx context.Context, q *local.Query, c Call[T]) (Outc
 	}
 	err = request.Run(func(ctx context.Context, t T) error { return c.serve(ctx, t, request) })
 	if err != nil && c.repeats(request, err) {
+		if c.exchange.Forwarded && !errors.Is(err, local.ErrMoved) {
+			// The sender stops waiting for a replica whose leases expire, so this one declines now.
+			c.exchange.Repeat()
+			return NotExecuted, &ElsewhereError{Tenant: c.Tenant}
+		}
 		return Unknown, httpproxy.ErrRepeat // the client sees no failure, so none is counted
 	}
 	f.monitor.served(ctx, q, began, request.IsStream(), c.failure(err))

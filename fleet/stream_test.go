@@ -27,11 +27,13 @@ func (r *replica) call(tenant string, serve func(http.ResponseWriter, *http.Requ
 func TestAStreamDoesNotStallItsTenant(t *testing.T) {
 	streams := map[string]func(http.ResponseWriter, *http.Request, *book) error{
 		"idle": func(w http.ResponseWriter, r *http.Request, _ *book) error {
+			w.Header().Set("Content-Type", "text/event-stream")
 			w.(http.Flusher).Flush()
 			<-r.Context().Done()
 			return nil
 		},
 		"busy": func(w http.ResponseWriter, r *http.Request, _ *book) error {
+			w.Header().Set("Content-Type", "text/event-stream")
 			for ; r.Context().Err() == nil; time.Sleep(10 * time.Millisecond) {
 				io.WriteString(w, "event\n")
 				w.(http.Flusher).Flush()

@@ -171,7 +171,7 @@ func tenantsOnDemand(t *testing.T) {
 
 // Goal: a request that a request makes to its own tenant is let in while the
 // tenant has to go; others wait and are passed on; and a request that never ends
-// is cancelled after the Patience, so that the tenant moves.
+// is cancelled before the deadline of the drain, so that the tenant moves.
 func moveWaitsForRequests(t *testing.T) {
 	inWorld(t, 2, 10, asIs, func(w *world, all []*replica) {
 		tenant := w.names[0]
@@ -199,7 +199,7 @@ func moveWaitsForRequests(t *testing.T) {
 		if err := <-ended; !errors.Is(err, context.Canceled) {
 			t.Errorf("the endless request ended with %v", err)
 		}
-		if err := <-left; err != nil || time.Since(start) > fleet.DefaultPatience+2*time.Second {
+		if err := <-left; err != nil || time.Since(start) > 8*time.Second {
 			t.Errorf("drained after %v: %v", time.Since(start), err)
 		}
 	})

@@ -230,6 +230,16 @@ func (b *outBody) open() (io.ReadCloser, error) {
 	return io.NopCloser(bytes.NewReader(b.data)), nil
 }
 
+// size returns how many bytes of the body are in memory.
+func (b *outBody) size() int {
+	if b.stream == nil {
+		return len(b.data)
+	}
+	b.stream.mu.Lock()
+	defer b.stream.mu.Unlock()
+	return b.stream.kept.Cap()
+}
+
 func (b *outBody) close() {
 	if b.stream != nil { // the transport may outlive the handler, and middleware may reuse the body
 		b.stream.stop()

@@ -13,8 +13,9 @@ import (
 type boundBody struct {
 	io.ReadCloser
 	answer  *Response
-	waiting atomic.Int32 // reads in progress
-	stall   *stallTimer  // guarded by answer.mu
+	waiting atomic.Int32          // reads in progress
+	lost    atomic.Pointer[error] // why bytes that were read have been withheld
+	stall   *stallTimer           // guarded by answer.mu
 }
 
 // A stallTimer calls watch on its body. A proxy reuses those that have not fired.
@@ -45,11 +46,20 @@ func (b *boundBody) Read(data []byte) (n int, err error) {
 	if b.answer.read.Load() {
 		return b.ReadCloser.Read(data) // which says whether that was the end, or it was closed before
 	}
+	if lost := b.lost.Load(); lost != nil {
+		return 0, *lost
+	}
 	b.answer.exchange.awaitsRead.Store(false)
 	err = b.inTime(func() error {
 		n, err = b.ReadCloser.Read(data)
 		return err
 	})
+	// A pause of the process usually finds an upload waiting inside that read.
+	if lapsed := b.answer.lease.CheckLease(); lapsed != nil {
+		lost := lapsed // only this copy escapes
+		b.lost.Store(&lost)
+		return 0, lapsed
+	}
 	b.answer.read.Store(err == io.EOF)
 	return n, err
 }
@@ -83,11 +93,11 @@ func (b *boundBody) inTime(read func() error) error {
 	b.waiting.Add(1) // before the check, so that either it or watch sees a cancellation
 	defer b.waiting.Add(-1)
 	if !b.begin() {
-		return context.Cause(b.answer.ctx)
+		return b.answer.handlerCtx.report(context.Cause(b.answer.ctx))
 	}
 	err := read()
 	if ctx := b.answer.ctx; errors.Is(err, os.ErrDeadlineExceeded) && ctx.Err() != nil {
-		err = context.Cause(ctx)
+		err = b.answer.handlerCtx.report(context.Cause(ctx))
 	}
 	return err
 }

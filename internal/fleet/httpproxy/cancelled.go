@@ -1,23 +1,19 @@
 package httpproxy
 
 import (
-	"bytes"
 	"cmp"
-	"context"
 	"errors"
 	"net/http"
 	"strconv"
 	"strings"
 	"time"
-
-	"example.com/tenure/internal/fleet/link"
 )
 
 // This file decides what becomes of a request that the fleet has cancelled. Most handlers take
 // a cancellation for a client that has gone, and return as if they had finished.
 
 // mostRepeats limits how often a replica routes one request again. A rollout moves a tenant
-// about twice.
+// once or twice.
 const mostRepeats = 10
 
 // undoneRepeat is the value of headerUndone for a read that the owner has cancelled.
@@ -42,6 +38,9 @@ func (x *Exchange) Repeat() {
 	x.Discard()
 	x.response = new(Response) // callbacks of the last run may still use the old one
 	x.repeats++
+	if x.original != nil {
+		x.r = x.original
+	}
 	write, until := &newDeadlines(x.w, x.r).write, time.Time{}
 	if write.timeout > 0 {
 		until = time.Now().Add(write.timeout)
@@ -65,60 +64,40 @@ func isWritten(w http.ResponseWriter) bool {
 	return ok && reporter.Written()
 }
 
-// emptyGzip is the end of a gzip stream without content: its checksum and its size.
-var emptyGzip = make([]byte, 8)
-
-// isDefault reports whether a buffered response is that of a handler which has written nothing.
-// Routers such as gin write status 200 for it, and compression adds an empty stream.
-func (a *Response) isDefault() bool {
-	empty := a.written == 0 || first(a.frozen, "Content-Encoding") == "gzip" && bytes.HasSuffix(a.kept.Bytes(), emptyGzip)
-	return empty && cmp.Or(a.status, http.StatusOK) == http.StatusOK
-}
-
-// isComplete reports whether the response of a cancelled request may end normally.
+// isComplete reports whether the response of a cancelled request may end normally. That is so if
+// the handler has not noticed the cancellation, or if the client cannot mistake a cut for a success.
 func (a *Response) isComplete() bool {
-	method, h := a.exchange.r.Method, a.inner.Header()
+	r, h := a.exchange.r, a.inner.Header()
 	switch {
-	case a.socket != nil, a.status == http.StatusNoContent, a.status == http.StatusNotModified:
+	case a.socket != nil, !a.handlerCtx.noticed.Load():
 		return true
+	case !a.streams && a.exchange.isRead(): // a long poll reports with these that it has no news
+		return a.status == http.StatusNoContent || a.status == http.StatusNotModified
 	case !a.streams:
-		return !a.isDefault() && method != http.MethodGet && method != http.MethodHead
-	case method == http.MethodHead:
-		return true
+		return a.status >= http.StatusInternalServerError
+	case r.Method == http.MethodHead, a.status == http.StatusNoContent, a.status == http.StatusNotModified:
+		return true // the client has the whole response
 	case grpcStatus(h) != "":
 		return grpcStatus(h) != "0" || !a.lateStatus // a handler that just returns gets status OK
 	}
-	events := strings.HasPrefix(strings.ToLower(first(h, "Content-Type")), "text/event-stream")
-	reconnects := events && method == http.MethodGet // as an EventSource does
-	return reconnects || first(h, "Content-Length") == strconv.FormatInt(a.written, 10)
+	return isEventSource(r, h) || first(h, "Content-Length") == strconv.FormatInt(a.written, 10)
+}
+
+// isEventSource reports whether a response is one whose client reconnects when it ends.
+func isEventSource(r *http.Request, response http.Header) bool {
+	return r.Method == http.MethodGet && strings.HasPrefix(strings.ToLower(first(response, "Content-Type")), "text/event-stream")
+}
+
+// isSubscription reports whether a streamed response is not expected to end. That includes a
+// stream of gRPC or Connect for which the client has set no deadline.
+func isSubscription(r *http.Request, response http.Header) bool {
+	kind := first(r.Header, "Content-Type")
+	if strings.HasPrefix(kind, "application/grpc") || strings.HasPrefix(kind, "application/connect") {
+		return r.Header["Grpc-Timeout"] == nil && r.Header["Connect-Timeout-Ms"] == nil
+	}
+	return isEventSource(r, response)
 }
 
 func grpcStatus(h http.Header) string {
 	return cmp.Or(first(h, "Grpc-Status"), first(h, http.TrailerPrefix+"Grpc-Status"))
-}
-
-type lastCallKey struct{}
-
-// WithLastCall returns a base context for a server that closes its connections soon after
-// lastCall is cancelled. A drained replica then redirects the reads that it still forwards.
-func WithLastCall(base, lastCall context.Context) context.Context {
-	return context.WithValue(base, lastCallKey{}, lastCall.Done())
-}
-
-// lastCall returns the channel of WithLastCall for a read, or nil.
-func (x *Exchange) lastCall() <-chan struct{} {
-	if !x.isRead() {
-		return nil
-	}
-	lastCall, _ := x.r.Context().Value(lastCallKey{}).(<-chan struct{})
-	return lastCall
-}
-
-// redirect asks the client to send a read again, on a connection that its load balancer gives to
-// another replica. The location has no path, because a proxy may have rewritten it.
-func (a *attempt) redirect() (link.Outcome, error) {
-	a.w.Header().Set("Location", "?"+a.target.RawQuery)
-	a.w.Header().Set("Connection", "close")
-	a.w.WriteHeader(http.StatusTemporaryRedirect)
-	return link.Done, nil
 }

@@ -219,13 +219,15 @@ func TestCancelledResponses(t *testing.T) {
 		"buffered export":      {"GET", write("row"), nothing, repeated, ""},
 		"silent write":         {"POST", nothing, nothing, unknown, ""},
 		"write with a header":  {"POST", nothing, func(w http.ResponseWriter) { w.Header().Set("Stale", "1") }, unknown, ""},
-		"write with a status":  {"POST", nothing, func(w http.ResponseWriter) { w.WriteHeader(201) }, "201 ", unknown},
-		"write with a body":    {"POST", nothing, write("done"), "200 done", unknown},
+		"write with a status":  {"POST", nothing, func(w http.ResponseWriter) { w.WriteHeader(201) }, unknown, ""},
+		"write with a body":    {"POST", nothing, write("done"), unknown, ""},
+		"write that blames":    {"POST", nothing, func(w http.ResponseWriter) { w.WriteHeader(405) }, unknown, ""},
+		"write that fails":     {"POST", nothing, func(w http.ResponseWriter) { w.WriteHeader(502) }, "502 ", unknown},
 		"write inside gin":     {"POST", nothing, func(w http.ResponseWriter) { w.WriteHeader(200) }, unknown, ""},
 		"compressed silence":   {"POST", nothing, compressed(""), unknown, ""},
-		"compressed body":      {"POST", nothing, compressed("done"), "200 done", unknown},
+		"compressed body":      {"POST", nothing, compressed("done"), unknown, ""},
 		"events of a write":    {"POST", flush("Content-Type", "text/event-stream"), nothing, aborted, ""},
-		"gRPC with only an OK": {"POST", nothing, func(w http.ResponseWriter) { setStatus("0")(w); w.(http.Flusher).Flush() }, aborted, unknown},
+		"gRPC with only an OK": {"POST", nothing, func(w http.ResponseWriter) { setStatus("0")(w); w.(http.Flusher).Flush() }, unknown, ""},
 		"export":               {"GET", flush("Content-Type", "text/csv"), nothing, aborted, ""},
 		"large export":         {"POST", write(strings.Repeat("x", 2<<20)), nothing, aborted, ""},
 		"short of its length":  {"GET", flush("Content-Length", "4"), nothing, aborted, ""},
@@ -298,7 +300,7 @@ func TestRepeatDropsTheHandlersDeadline(t *testing.T) {
 func TestClientThatHasGoneCausesNoRepeat(t *testing.T) {
 	slowReturn := untilCancelled(nothing, func(http.ResponseWriter) { time.Sleep(3 * time.Second) })
 	for _, method := range []string{"GET", "POST"} {
-		for _, patience := range []time.Duration{time.Second, 3 * time.Second, 6 * time.Second} { // the move cancels after 4 s
+		for _, patience := range []time.Duration{time.Second, 14 * time.Second, 17 * time.Second} { // the move cancels after 15.5 s
 			inRollout(t, "HTTP1", slowReturn, func(s *rollout) {
 				s.client.Timeout = patience
 				go s.send(method, s.old.url(), "")
@@ -373,11 +375,10 @@ func TestCancellationByALeaseThatResumes(t *testing.T) {
 	})
 }
 
-func TestDrainedReplicaRedirectsALongPoll(t *testing.T) {
+func TestDrainedReplicaClosesALongPoll(t *testing.T) {
 	inRollout(t, "HTTP1", func(_ http.ResponseWriter, r *http.Request, _ string) { <-r.Context().Done() }, func(s *rollout) {
-		s.client.CheckRedirect = func(r *http.Request, _ []*http.Request) error { return fmt.Errorf("to %s", r.URL) }
 		time.AfterFunc(time.Second, s.drain)
-		s.want(s.send("GET", "http://old:80//a%2Fb?since=1", ""), "error: ", "to http://old:80//a%2Fb?since=1")
+		s.want(s.send("GET", s.old.url(), ""), "error: ", "EOF")
 	})
 }
 

@@ -42,18 +42,34 @@ func newDeadlines(w http.ResponseWriter, r *http.Request) *deadlines {
 	return d
 }
 
-func (d *deadlines) begin() { d.read.begin(); d.write.begin() }
+// suspendTimeouts starts a wait or an attempt to forward, which x.deadlines.end ends.
+func (x *Exchange) suspendTimeouts() {
+	if x.deadlines == nil {
+		x.deadlines = newDeadlines(x.w, x.r)
+		_, x.deadlines.read.done = x.r.Body.(*prefetched)
+	}
+	x.deadlines.read.begin()
+	x.deadlines.write.begin()
+}
 
-func (d *deadlines) end() { d.read.end(); d.write.end() }
+// end does nothing if the receiver is nil.
+func (d *deadlines) end() {
+	if d != nil {
+		d.read.end()
+		d.write.end()
+	}
+}
 
-// begin starts an attempt to forward.
+// begin starts a wait or an attempt to forward, unless one has begun.
 func (d *deadline) begin() {
 	if d.timeout <= 0 {
 		return
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.timer = time.AfterFunc(d.timeout/4, func() { d.update(func() { d.lifted = d.timer != nil }) })
+	if d.timer == nil {
+		d.timer = time.AfterFunc(d.timeout/4, func() { d.update(func() { d.lifted = d.timer != nil }) })
+	}
 }
 
 // end gives whatever follows the attempt the server's timeout again.

@@ -50,10 +50,10 @@ type attemptKey struct{}
 // Forward sends the request to a replica. If the error is nil, it has relayed the
 // response; otherwise it has written nothing. It gives up when gone is cancelled.
 func (x *Exchange) Forward(gone context.Context, to Target) (link.Outcome, error) {
-	if x.deadlines == nil {
-		x.deadlines = newDeadlines(x.w, x.r)
+	if x.r.Method == http.MethodConnect { // a transport gives no access to the tunnel
+		return link.Done, &StatusError{http.StatusNotImplemented, "cannot forward a CONNECT request; send it to the replica that serves its tenant"}
 	}
-	x.deadlines.begin()
+	x.suspendTimeouts()
 	defer x.deadlines.end()
 	if x.body == nil {
 		var err error
@@ -67,9 +67,6 @@ func (x *Exchange) Forward(gone context.Context, to Target) (link.Outcome, error
 	defer a.cancel()
 	defer context.AfterFunc(gone, a.cancel)() // a frozen owner accepts the request and never responds
 	outcome, err := a.run()
-	if outcome == link.Unknown && gone.Err() != nil && x.Repeatable() {
-		return outcome, fmt.Errorf("%w: %w", ErrRepeat, err)
-	}
 	if x.Relayed = err == nil; x.Relayed || x.body.stream == nil {
 		return outcome, err
 	}
@@ -105,7 +102,8 @@ func (a *attempt) run() (link.Outcome, error) {
 		err = a.ctx.Err()
 	}
 	if err != nil && a.cutOff && a.isRead() {
-		return a.redirect()
+		a.deadlines.end()
+		abort(a.w) // a load balancer repeats the read on another replica
 	} else if err != nil && a.cutOff {
 		return link.Unknown, ErrDrained
 	} else if err != nil {
@@ -146,41 +144,6 @@ func (a *attempt) run() (link.Outcome, error) {
 		_, _ = io.CopyN(io.Discard, response.Body, smallBody) // keeps the connection
 	}
 	return link.NotExecuted, err
-}
-
-// drainedPatiences is how many times Patience a request may stay without a response
-// after Proxy.Drained.
-const drainedPatiences = 5
-
-// ErrDrained ends such a request.
-var ErrDrained = errors.New("the forwarding replica is shutting down")
-
-// limitAfterDrain ends the wait for a response some time after this replica has been
-// drained: a long poll or an endless upload would block the server's Shutdown.
-func (a *attempt) limitAfterDrain() (release func()) {
-	responded := make(chan struct{})
-	stop := context.AfterFunc(a.proxy.Drained, func() {
-		for uploading := true; uploading; { // an upload of known length ends without help
-			uploading = a.body.stream != nil && a.r.ContentLength > 0 && a.body.stream.result() == nil
-			select {
-			case <-responded:
-				return
-			case <-a.lastCall():
-			case <-time.After(drainedPatiences * a.proxy.Patience):
-			}
-		}
-		a.mu.Lock()
-		defer a.mu.Unlock()
-		if a.returned {
-			return
-		}
-		a.cutOff = true
-		a.cancel()
-		if a.body.stream != nil && a.body.stream.result() == nil { // RoundTrip waits for a blocked Read
-			a.deadlines.read.interrupt()
-		}
-	})
-	return func() { stop(); close(responded) }
 }
 
 // gotConn runs before the transport writes to a connection, and closes one that

@@ -2,6 +2,7 @@ package httpproxy
 
 import (
 	"cmp"
+	"errors"
 	"io"
 	"net/http"
 	"reflect"
@@ -113,9 +114,7 @@ func (b *heldBody) Close() error {
 func (b *heldBody) Read(p []byte) (int, error) {
 	a := b.attempt
 	if !b.open && a.admitted != nil && b.sent >= a.unasked && a.sent.Load() { // a transport without tracing reports no admission
-		giveUp := time.AfterFunc(a.proxy.Patience+time.Second, a.admit) // the peer would have declined by then
-		defer giveUp.Stop()
-		if err := b.await(a.admitted); err != nil {
+		if err := b.awaitAdmission(); err != nil {
 			return 0, err
 		}
 		b.open = true
@@ -130,6 +129,21 @@ func (b *heldBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
+// awaitAdmission waits until the peer asks for the body. Outside a move, a peer that has not declined
+// the request after Patience must be waiting for the body too.
+func (b *heldBody) awaitAdmission() error {
+	a := b.attempt
+	for {
+		err := b.await(a.admitted, time.After(a.proxy.Patience+time.Second))
+		if err != errNotYet {
+			return err
+		}
+		if !a.proxy.Moves(a.Tenant) {
+			return nil
+		}
+	}
+}
+
 func (b *heldBody) readClient(p []byte) (int, error) {
 	buf := slices.Grow(b.buf, len(p))[:len(p)]
 	b.buf = nil
@@ -140,19 +154,23 @@ func (b *heldBody) readClient(p []byte) (int, error) {
 		defer close(done)
 		n, readErr = b.ReadCloser.Read(buf)
 	}()
-	if err := b.await(done); err != nil {
+	if err := b.await(done, nil); err != nil {
 		return 0, err
 	}
 	b.buf = buf[:0]
 	return copy(p, buf[:n]), readErr
 }
 
-// await returns an error if the attempt ends before done is closed.
-func (b *heldBody) await(done <-chan struct{}) error {
+var errNotYet = errors.New("the wait has timed out")
+
+// await returns an error if the attempt ends or the timeout fires before done is closed.
+func (b *heldBody) await(done <-chan struct{}, timeout <-chan time.Time) error {
 	a := b.attempt
 	select {
 	case <-done:
 		return nil
+	case <-timeout:
+		return errNotYet
 	case <-a.ctx.Done():
 		return a.ctx.Err()
 	case <-b.closed:

@@ -8,6 +8,23 @@ import (
 // maxPrefetch limits the memory of a request that waits in a queue.
 const maxPrefetch = 16 << 10
 
+// Park prepares a request for a long wait, which must not use up the server's timeouts. It returns
+// the memory that the request's header and body can occupy meanwhile, here or on its sender.
+func (x *Exchange) Park() int {
+	x.Prefetch()
+	x.suspendTimeouts()
+	size := max(int(min(x.r.ContentLength, mostKept)), len(x.recorder.kept))
+	if x.body != nil {
+		size = max(size, x.body.size())
+	}
+	for name, values := range x.r.Header {
+		for _, value := range values {
+			size += len(name) + len(value)
+		}
+	}
+	return size + len(x.r.RequestURI)
+}
+
 // Prefetch reads a small body ahead for a request that is about to wait. An HTTP/1 server
 // notices that a client has disconnected only once the body has been read to its end.
 func (x *Exchange) Prefetch() {

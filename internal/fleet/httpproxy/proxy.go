@@ -60,6 +60,7 @@ type Proxy struct {
 	TTL       time.Duration
 	Drained   context.Context                    // streams that pass through end when it is cancelled
 	Inject    func(context.Context, http.Header) // if not nil, adds headers to each forwarded request
+	Moves     func(tenant string) bool           // reports whether a tenant is changing its owner
 
 	BypassWarning sync.Once // see Exchange.Bypassed
 

@@ -30,11 +30,12 @@ type Exchange struct {
 	w          http.ResponseWriter
 	arrived    *http.Request // as the server and middleware passed it
 	r          *http.Request // as the client sent it
+	original   *http.Request // a copy of a read, from before its handler could change it
 	tenantFunc func(*http.Request) string
 	origin     origin
 	recorder   recorder
 	body       *outBody   // nil until the first attempt to forward
-	deadlines  *deadlines // likewise
+	deadlines  *deadlines // nil until the first wait or attempt to forward
 	response   *Response  // of the current run
 	firstRun   Response   // saves an allocation
 	repeats    int
@@ -273,6 +274,7 @@ func (x *Exchange) identify() {
 
 // Close releases what the exchange holds. It must also run during a panic.
 func (x *Exchange) Close() {
+	x.deadlines.end()
 	if !x.response.streams { // middleware may recover and respond
 		x.Discard()
 	}

@@ -106,7 +106,11 @@ func (a *attempt) writeHeader(response *http.Response, got receipt, trailers []s
 func (a *attempt) stream(response *http.Response, buf []byte) error {
 	control := http.NewResponseController(a.w)
 	if response.ContentLength < 0 {
-		defer a.stopAfterDrain(a.deadlines.write.interrupt)()
+		finishTime := a.proxy.Streams.FinishTime
+		if isSubscription(a.r, response.Header) {
+			finishTime = 0
+		}
+		defer a.stopAfterDrain(finishTime, a.deadlines.write.interrupt)()
 		_ = control.Flush()
 	}
 	a.admit() // a full-duplex handler may respond before it reads
@@ -130,23 +134,6 @@ func (a *attempt) stream(response *http.Response, buf []byte) error {
 	}
 }
 
-// stopAfterDrain cancels the attempt and calls interrupt once this replica has been
-// drained: an endless stream would block the server's Shutdown.
-func (a *attempt) stopAfterDrain(interrupt func()) (release func()) {
-	finished := make(chan struct{})
-	stop := context.AfterFunc(a.proxy.Drained, func() {
-		defer close(finished)
-		a.reportCut()
-		a.cancel()
-		interrupt()
-	})
-	return func() {
-		if !stop() {
-			<-finished
-		}
-	}
-}
-
 // abort ends a partly sent response so that the client sees an error. The deadline
 // does that even if middleware recovers from the panic.
 func abort(w http.ResponseWriter) {
@@ -166,7 +153,7 @@ func (a *attempt) tunnel(response *http.Response) (link.Outcome, error) {
 		return link.Done, &StatusError{http.StatusBadGateway, "cannot forward the protocol switch: " + err.Error()}
 	}
 	defer client.Close()
-	defer a.stopAfterDrain(func() {})()
+	defer a.stopAfterDrain(0, func() {})()
 	defer context.AfterFunc(a.ctx, func() { _, _ = client.Close(), owner.Close() })()
 	fmt.Fprintf(buffered, "HTTP/1.1 %s\r\n", response.Status)
 	_ = response.Header.Write(buffered)

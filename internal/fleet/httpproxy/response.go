@@ -22,8 +22,14 @@ type Gate interface {
 	AssertHeld() error
 	// CheckLease only checks the lease.
 	CheckLease() error
-	// MarkStream declares that the response has no known end.
+	// MarkStream declares that the response is not expected to end.
 	MarkStream()
+	// MarkFiniteStream declares that the response has no known length, but is expected to end.
+	MarkFiniteStream()
+	// MarkRepeatable declares that the handler of a read would notice a cancellation.
+	MarkRepeatable()
+	// Linger makes the request last after Serve, until awaitSocket has returned.
+	Linger(awaitSocket func())
 	// Cancellation returns why the fleet has cancelled the request, or nil.
 	Cancellation() error
 	// Detach returns a context that only the fleet and the caller cancel.
@@ -36,6 +42,7 @@ type Gate interface {
 // reaches the client only while the lease is held. Commit or Discard must follow. It
 // fails if a cancellation may have left the response incomplete.
 func (x *Exchange) Serve(ctx context.Context, lease Gate, serve func(http.ResponseWriter, *http.Request) error) (err error) {
+	x.deadlines.end()
 	r := x.r
 	if x.body != nil {
 		if r, err = x.rewind(); err != nil {
@@ -50,12 +57,12 @@ func (x *Exchange) Serve(ctx context.Context, lease Gate, serve func(http.Respon
 		a.before = h.Clone()
 	}
 	defer a.leaveConn()
-	returned := func() {}
-	if r.Header["Upgrade"] != nil || r.Method == http.MethodConnect { // the request may outlast the handler, but its context must not
-		ctx, returned = context.WithCancel(ctx)
-		defer returned()
+	a.handlerCtx.Context = ctx
+	if x.isRead() {
+		a.handlerCtx.read = lease
+		x.original = x.r.Clone(x.r.Context())
 	}
-	served := r.WithContext(ctx)
+	served := r.WithContext(&a.handlerCtx)
 	if a.reads = hasBody(r); a.reads {
 		a.body = boundBody{ReadCloser: r.Body, answer: a}
 		served.Body = &a.body
@@ -65,9 +72,15 @@ func (x *Exchange) Serve(ctx context.Context, lease Gate, serve func(http.Respon
 	if err := serve(a, served); err != nil {
 		return err
 	}
-	returned()
-	if a.socket != nil {
-		a.socket.awaitClose(x.proxy.Patience)
+	if a.socket != nil && !a.socket.isClosed() {
+		a.lingers = true
+		lease.Linger(func() {
+			a.socket.awaitClose(x.proxy.Patience)
+			a.socket.end()
+		})
+	}
+	if lost := a.body.lost.Load(); lost != nil {
+		return *lost
 	}
 	if cause := lease.Cancellation(); cause != nil && !a.isComplete() {
 		return cause
@@ -164,6 +177,8 @@ type Response struct {
 	closes    bool            // the connection is this request's, and can end with it
 	reads     bool            // the request came with a body
 
+	handlerCtx handlerContext
+	lingers    bool  // the socket outlasts the handler
 	written    int64 // bytes of the body that Write has accepted
 	lateStatus bool  // no gRPC status had been set for a running stream when it was cancelled
 
@@ -191,7 +206,7 @@ func (a *Response) endInTime(expire func()) (done func() bool) {
 func (a *Response) isSpoiled() bool { return a.closes && a.reads && a.ctx.Err() != nil }
 
 func (a *Response) leaveConn() {
-	if a.socket != nil {
+	if a.socket != nil && !a.lingers {
 		a.socket.end()
 	}
 	a.mu.Lock()
@@ -256,14 +271,14 @@ func (a *Response) Write(data []byte) (n int, err error) {
 
 // send lets what was kept go, and then what comes next, if the lease is held.
 func (a *Response) send(next func() error) error {
-	if cause := a.lease.Cancellation(); cause != nil && !a.streams {
-		a.lateStatus = true
-		if a.exchange.Repeatable() { // the stream could only be aborted
-			a.dropped = cause
-		}
+	if cause := a.lease.Cancellation(); cause != nil && !a.streams && a.handlerCtx.noticed.Load() {
+		a.dropped = cause // the header would report a success, or blame the client
+	}
+	if lost := a.body.lost.Load(); lost != nil {
+		a.dropped = *lost
 	}
 	if err := cmp.Or(a.dropped, a.lease.AssertHeld()); err != nil {
-		return err
+		return a.handlerCtx.report(err)
 	}
 	defer a.setTrailers(a.rewindHeader())
 	if !a.streams && (a.closes && a.reads && !a.read.Load() || a.isSpoiled()) {
@@ -277,7 +292,7 @@ func (a *Response) send(next func() error) error {
 	})()
 	a.sign(false)
 	a.release()
-	return next()
+	return a.handlerCtx.report(next())
 }
 
 func (a *Response) release() {
@@ -293,8 +308,12 @@ func (a *Response) release() {
 // FlushError sends what there is.
 func (a *Response) FlushError() error {
 	err := a.send(http.NewResponseController(a.inner).Flush)
-	if err == nil && a.Header()["Content-Length"] == nil {
+	switch h := a.Header(); {
+	case err != nil || h["Content-Length"] != nil:
+	case isSubscription(a.exchange.r, h):
 		a.lease.MarkStream()
+	default:
+		a.lease.MarkFiniteStream()
 	}
 	return err
 }
@@ -305,6 +324,7 @@ func (a *Response) Flush() { _ = a.FlushError() }
 // CloseNotify returns a channel that is closed when the request's context is cancelled. The
 // streams of gin need this method.
 func (a *Response) CloseNotify() <-chan bool {
+	a.handlerCtx.watch()
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.notify == nil {
@@ -314,10 +334,10 @@ func (a *Response) CloseNotify() <-chan bool {
 	return a.notify
 }
 
-// Hijack hands the connection over as a [socket].
+// Hijack hands the connection over. It ends with the tenant: see [socket].
 func (a *Response) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	if err := cmp.Or(a.dropped, a.lease.AssertHeld()); err != nil {
-		return nil, nil, err
+		return nil, nil, a.handlerCtx.report(err)
 	}
 	conn, data, err := http.NewResponseController(a.inner).Hijack()
 	if err != nil {
@@ -327,10 +347,17 @@ func (a *Response) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	if x := a.exchange; x.origin.present && !a.streams && !a.switched {
 		signed = &receiptConn{Conn: conn, pending: headerReceipt + ": " + x.proxy.receipt().String() + "\r\n"}
 	}
-	a.socket = newSocket(signed, data.Reader, a.lease, a.lastWords, a.abandon)
+	a.socket = newSocket(signed, data.Reader, a.lease)
+	if !a.exchange.Forwarded {
+		a.socket.expose()
+	}
+	a.socket.closeWithTenant(a.lastWords, a.abandon)
 	a.streams = true
 	a.lease.MarkStream()
 	data.Writer.Reset(a.socket)
+	if a.socket.descriptor != nil {
+		return conn, data, nil
+	}
 	return a.socket.withMethodsOf(conn), bufio.NewReadWriter(bufio.NewReader(serverReader{a.socket}), data.Writer), nil
 }
 

@@ -27,18 +27,44 @@ type socket struct {
 	reading chan struct{} // holds a token during each read; a mutex would stop virtual time
 	in      *bufio.Reader // the server's, which may have read ahead
 
+	descriptor syscall.RawConn // nil unless the handler has the connection itself; see expose
+
 	uses   atomic.Uint64 // reads that have started, and writes that have succeeded
 	polled atomic.Bool   // the program has the descriptor, so a read ahead would hide data from it
 }
 
-// newSocket closes the connection lastWords after a cancellation, and calls abandon after twice that.
-func newSocket(conn net.Conn, in *bufio.Reader, gate Gate, lastWords time.Duration, abandon func()) *socket {
+func newSocket(conn net.Conn, in *bufio.Reader, gate Gate) *socket {
 	s := &socket{Conn: conn, in: in, gate: gate, reading: make(chan struct{}, 1)}
 	s.open, s.markClosed = context.WithCancel(context.Background())
-	served, release := gate.Detach() // a timeout of middleware must not close the connection
+	return s
+}
+
+// expose prepares a [*net.TCPConn] or a [*tls.Conn] for a handler that gets it without a wrapper,
+// because libraries assert those types. Its writes still check the lease if the fleet's listener is
+// below TLS. Otherwise only the cancellation stops them.
+func (s *socket) expose() {
+	conn := s.Conn
+	if secure, ok := conn.(*tls.Conn); ok {
+		conn = link.GuardWrites(secure.NetConn(), s.gate.CheckLease)
+	}
+	if tcp, ok := conn.(*net.TCPConn); ok {
+		s.descriptor, _ = tcp.SyscallConn() // after an error, the handler gets the wrapper
+	}
+}
+
+// isClosed also notices that the program has closed an exposed connection.
+func (s *socket) isClosed() bool {
+	return s.open.Err() != nil || s.descriptor != nil && s.descriptor.Control(func(uintptr) {}) != nil
+}
+
+// closeWithTenant closes the connection lastWords after a cancellation, and calls abandon after twice that.
+func (s *socket) closeWithTenant(lastWords time.Duration, abandon func()) {
+	served, release := s.gate.Detach() // a timeout of middleware must not close the connection
 	stop := context.AfterFunc(served, func() {
 		time.AfterFunc(2*lastWords, abandon)
-		s.closesWithin(lastWords)
+		if s.descriptor == nil || s.gate.CheckLease() == nil {
+			s.closesWithin(lastWords)
+		}
 		_ = s.Close() // the handler's next read or write fails
 	})
 	s.end = func() {
@@ -46,7 +72,6 @@ func newSocket(conn net.Conn, in *bufio.Reader, gate Gate, lastWords time.Durati
 		release(nil)
 		_ = s.Close() // the handler may have closed it
 	}
-	return s
 }
 
 // closesWithin waits for Close, for at most d.
@@ -59,8 +84,14 @@ func (s *socket) closesWithin(d time.Duration) {
 
 // awaitClose waits for the goroutines to which a handler has left the connection. It also
 // returns if they have dropped the connection without closing it. That is so if they do not
-// use it for patience after its end, or for clientStall after data has arrived.
+// use it for patience after a failure, or for clientStall after data or a half-close has arrived.
 func (s *socket) awaitClose(patience time.Duration) {
+	if s.descriptor != nil {
+		for !s.isClosed() {
+			s.closesWithin(time.Second)
+		}
+		return
+	}
 	if s.polled.Load() {
 		<-s.open.Done()
 	}
@@ -70,7 +101,7 @@ func (s *socket) awaitClose(patience time.Duration) {
 		before := s.uses.Load()
 		<-s.reading
 		expired := errors.Is(err, os.ErrDeadlineExceeded)
-		if err != nil && !expired {
+		if err != nil && !expired && err != io.EOF {
 			s.closesWithin(patience)
 		} else {
 			s.closesWithin(clientStall)

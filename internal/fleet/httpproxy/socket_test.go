@@ -9,10 +9,10 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
+	"example.com/tenure/fleet"
 	"example.com/tenure/holder"
 )
 
@@ -140,7 +140,7 @@ func TestStaleReadDeadlineClosesNoSocket(t *testing.T) {
 		line, _ := c.in.ReadString('\n')
 		s.want(line, "late")
 		c.Close()
-		time.Sleep(2 * time.Minute)
+		time.Sleep(3 * time.Minute)
 		if _, open := s.old.Owner("ann"); open {
 			s.Error("the dropped socket keeps its tenant awake")
 		}
@@ -191,7 +191,7 @@ func TestDroppedSocketLetsItsTenantSleep(t *testing.T) {
 					time.Sleep(time.Second)
 					io.WriteString(c, goodbye)
 					c.Close()
-					time.Sleep(4 * time.Minute)
+					time.Sleep(5 * time.Minute)
 					if owner, ok := s.old.Owner("ann"); ok {
 						s.Errorf("the tenant is still open on %s", owner.Replica)
 					}
@@ -221,24 +221,88 @@ func TestSocketOutlivesItsContext(t *testing.T) {
 	})
 }
 
-func TestSocketKeepsOptionalMethods(t *testing.T) {
+func TestHalfClosedSocketGetsItsReply(t *testing.T) {
 	s := newService(t)
-	has := make(chan string, 1)
-	handler := s.own(s.join("owner")).Handle(ann, func(w http.ResponseWriter, _ *http.Request, _ string) error {
-		conn, _, err := http.NewResponseController(w).Hijack()
-		if err != nil {
+	s.handshake = true
+	s.configure = func(c *fleet.Config[string]) { c.Patience = 100 * time.Millisecond }
+	s.routes = func(r *replica) http.Handler {
+		return r.Handle(ann, func(w http.ResponseWriter, _ *http.Request, _ string) error {
+			conn, _, err := http.NewResponseController(w).Hijack()
+			go func() {
+				defer conn.Close()
+				io.WriteString(conn, "?")
+				io.Copy(io.Discard, conn)
+				time.Sleep(500 * time.Millisecond)
+				io.WriteString(conn, "reply")
+			}()
 			return err
-		}
-		_, half := conn.(interface{ CloseWrite() error })
-		_, secure := conn.(interface{ NetConn() net.Conn })
-		_, raw := conn.(syscall.Conn)
-		has <- fmt.Sprint(half, secure, raw)
-		return conn.Close()
+		})
+	}
+	owner := s.join("owner")
+	s.await("the tenant is open", func() bool {
+		return owner.Do(t.Context(), "ann", func(context.Context, string) error { return nil }) == nil
 	})
-	for want, server := range map[string]*httptest.Server{"true false true": httptest.NewServer(handler), "true true false": httptest.NewTLSServer(handler)} {
-		defer server.Close()
-		s.client = server.Client()
-		s.want(s.send("POST", server.URL, ""), "error: ")
-		s.want(<-has, want)
+	conn := must(net.Dial("tcp", owner.addr)).(*net.TCPConn)
+	defer conn.Close()
+	io.WriteString(conn, "GET / HTTP/1.1\r\nHost: x\r\n\r\n")
+	must(conn.Read(make([]byte, 1)))
+	conn.CloseWrite()
+	s.want(string(must(io.ReadAll(conn))), "reply")
+}
+
+func TestSocketKeepsItsTypeAndEndsWithItsTenant(t *testing.T) {
+	for name, c := range map[string]struct {
+		listener, secure bool
+		want             string
+	}{
+		"plain":               {want: "*net.TCPConn"},
+		"TLS":                 {secure: true, want: "*tls.Conn"},
+		"TLS on the listener": {listener: true, secure: true, want: "*tls.Conn"},
+		"on the listener":     {listener: true, want: "*httpproxy.socket"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newService(t)
+			var lease *holder.Lease
+			s.configure = func(c *fleet.Config[string]) {
+				c.Sync = func(_ string, ctx context.Context) error { return ctx.Err() }
+			}
+			owner := s.own(s.join("owner"))
+			must(owner.Route(t.Context(), fleet.Call[string]{Tenant: "ann", Serve: func(_ context.Context, _ string, l *holder.Lease) error {
+				lease = l
+				return nil
+			}}))
+			var conn net.Conn
+			requests := make(chan context.Context, 1)
+			server := httptest.NewUnstartedServer(owner.Handle(ann, func(w http.ResponseWriter, r *http.Request, _ string) (err error) {
+				conn, _, err = http.NewResponseController(w).Hijack()
+				requests <- r.Context()
+				return err
+			}))
+			if c.listener {
+				server.Listener = owner.Listener(server.Listener)
+			}
+			if c.secure {
+				server.StartTLS()
+			} else {
+				server.Start()
+			}
+			defer server.Close()
+			s.client = server.Client()
+			result := make(chan string, 1)
+			go func() { result <- s.send("POST", server.URL, "") }()
+			ctx := <-requests
+			<-ctx.Done() // the server cancels it when Handle has returned
+			s.want(fmt.Sprintf("%T", conn), c.want)
+			if err := fleet.BeforeSend(ctx); err != nil {
+				t.Errorf("BeforeSend after the handler: %v", err)
+			}
+			if err := lease.Release(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+			if c.listener {
+				io.WriteString(conn, "HTTP/1.1 204 No Content\r\n\r\n")
+			}
+			s.want(<-result, "error: ")
+		})
 	}
 }

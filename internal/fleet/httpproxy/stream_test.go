@@ -29,7 +29,7 @@ type gate struct {
 
 func (g *gate) AssertHeld() error { return g.err }
 func (*gate) Cancellation() error { return nil }
-func (*gate) MarkStream()         {}
+func (*gate) MarkFiniteStream()   {}
 
 // A lease that lapses and resumes must not leave a complete-looking response with a hole.
 func TestStreamWithAHole(t *testing.T) {

@@ -7,6 +7,7 @@ import (
 	"net"
 	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -103,6 +104,28 @@ func (l *listener) classify(conn net.Conn) (net.Conn, error) {
 type clientConn struct {
 	net.Conn
 	unread string
+	guard  atomic.Pointer[func() error] // see GuardWrites
+}
+
+// GuardWrites makes a client's connection from [Local.Listen] call check before each write, and close
+// after an error. It returns the connection below. Any other connection is returned unchanged.
+func GuardWrites(conn net.Conn, check func() error) net.Conn {
+	c, ok := conn.(*clientConn)
+	if !ok {
+		return conn
+	}
+	c.guard.Store(&check)
+	return c.Conn
+}
+
+func (c *clientConn) Write(p []byte) (int, error) {
+	if check := c.guard.Load(); check != nil {
+		if err := (*check)(); err != nil {
+			_ = c.Close() // a later write must not continue the stream
+			return 0, err
+		}
+	}
+	return c.Conn.Write(p)
 }
 
 func (c *clientConn) Read(p []byte) (int, error) {

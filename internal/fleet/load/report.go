@@ -3,13 +3,15 @@ package load
 import (
 	"encoding/binary"
 	"encoding/json"
+	"hash/crc32"
+	"slices"
 	"strings"
 	"time"
 
 	"example.com/tenure"
 )
 
-// A Report is the content of one key. Exactly one of Series, Busiest, Problem and Reply
+// A Report is the content of one key. Exactly one of Series, Busiest, Problem, Reply and Long
 // is set.
 type Report struct {
 	// Seq orders a replica's reports of load, of which two exist while one replaces the other.
@@ -18,6 +20,25 @@ type Report struct {
 	Busiest []Tenant `json:"busiest,omitempty"`
 	Problem *Problem `json:"problem,omitempty"`
 	Reply   *Reply   `json:"reply,omitempty"`
+	// Long has the [Digest] of tenants that run a long request.
+	Long []uint32 `json:"long,omitempty"`
+}
+
+// Digest stands for a tenant's name where a rare collision does no harm.
+func Digest(tenant string) uint32 { return crc32.ChecksumIEEE([]byte(tenant)) }
+
+// LongRequestKeys returns the keys that list tenants with a long request. It omits all but 192 tenants.
+func LongRequestKeys(prefix string, tenants []string) (keys []string) {
+	const perKey, maxKeys = 24, 8
+	digests := make([]uint32, len(tenants))
+	for i, name := range tenants {
+		digests[i] = Digest(name)
+	}
+	slices.Sort(digests) // the same tenants must give the same keys
+	for part := range slices.Chunk(digests[:min(len(digests), perKey*maxKeys)], perKey) {
+		keys = append(keys, Report{Long: part}.Key(prefix))
+	}
+	return keys
 }
 
 // A Reply is what one replica knows of a tenant that an operator has asked about.

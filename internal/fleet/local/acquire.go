@@ -37,6 +37,7 @@ type attempt[T any] struct {
 	cancel     context.CancelFunc
 	err        error // why it has failed
 	batched    bool
+	takesOver  bool                    // from an owner that has died, left or failed
 	arriving   bool                    // it counts toward Tenants.arriving
 	cancelOpen context.CancelCauseFunc // nil before the call of Open
 	admitted   *turn                   // a wake's, until Open returns

@@ -16,6 +16,9 @@ type admission struct {
 	used   time.Time // when the last request finished, other than background work
 	held   *hold     // nil while requests enter freely
 
+	measures bool          // the tenant has had a reason to close
+	longest  time.Duration // of the finite requests that have finished since then
+
 	// recheck is the timer of a close that waits for long requests. It fires early when one
 	// of them ends, so that the close precedes the client's next request.
 	recheck *time.Timer
@@ -30,10 +33,13 @@ type request struct {
 	background   bool
 	began        time.Time
 	sent         time.Time // when a stream sent its last piece; zero for other requests
+	responds     bool      // it has sent a piece
+	subscribes   bool      // it is a stream that only a cancellation ends
 	older, newer *request
 
-	socket    atomic.Bool                     // the client has asked for a WebSocket
-	callsHeld atomic.Pointer[<-chan struct{}] // see HoldCalls
+	socket     atomic.Bool                     // the client has asked for a WebSocket
+	repeatable atomic.Bool                     // see MarkRepeatable
+	callsHeld  atomic.Pointer[<-chan struct{}] // see HoldCalls
 }
 
 // A hold keeps new requests out until the running ones have finished.
@@ -108,6 +114,9 @@ func (a *admission) leave(r *request) {
 	if !r.background {
 		a.used = time.Now()
 	}
+	if a.measures && r.isFinite() && !r.mayBePoll() && r.ctx.Context.Err() == nil {
+		a.longest = max(a.longest, time.Since(r.began))
+	}
 	if a.recheck != nil && a.awaited(r) {
 		if a.recheck.Stop() {
 			a.recheck.Reset(0)
@@ -123,6 +132,21 @@ func (a *admission) leave(r *request) {
 	}
 }
 
+// measure starts to record how long finite requests take.
+func (a *admission) measure() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.measures = true
+	a.longest = 0
+}
+
+// longestFinished returns the duration of the longest finite request that has finished since measure.
+func (a *admission) longestFinished() time.Duration {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.longest
+}
+
 // hurryAtEndOf makes a timer fire as soon as a request that matches has left.
 func (a *admission) hurryAtEndOf(match func(*request) bool, timer *time.Timer) {
 	a.mu.Lock()
@@ -131,12 +155,22 @@ func (a *admission) hurryAtEndOf(match func(*request) bool, timer *time.Timer) {
 	a.recheck = timer
 }
 
-// noteSent records that a stream has sent a piece. isStream makes r a stream. The last
-// words of a cancelled one do not count.
-func (a *admission) noteSent(r *request, isStream bool) {
+// A piece says what a request that sends something has revealed about its response.
+type piece int
+
+const (
+	ofAnyResponse  piece = iota
+	ofStream             // the response has no known length
+	ofSubscription       // the response has no end
+)
+
+// noteSent records that a request has sent a piece. The last words of a cancelled stream do not count.
+func (a *admission) noteSent(r *request, kind piece) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if r.sent.IsZero() && isStream || !r.sent.IsZero() && r.ctx.closeCause() == nil {
+	r.responds = true
+	r.subscribes = r.subscribes || kind == ofSubscription
+	if r.sent.IsZero() && kind != ofAnyResponse || !r.sent.IsZero() && r.ctx.closeCause() == nil {
 		r.sent = time.Now()
 	}
 }
@@ -162,12 +196,12 @@ func (a *admission) cancelAll() {
 	}
 }
 
-// cancelStreams cancels the streams that have sent nothing for silence.
-func (a *admission) cancelStreams(silence time.Duration) {
+// cancelStreams cancels the streams that have sent nothing for silence, except the spared ones.
+func (a *admission) cancelStreams(silence time.Duration, spared func(*request) bool) {
 	var streams []*request
 	a.mu.Lock()
 	for r := a.newest; r != nil; r = r.older {
-		if !r.sent.IsZero() && time.Since(r.sent) >= silence {
+		if !r.sent.IsZero() && time.Since(r.sent) >= silence && !spared(r) {
 			streams = append(streams, r)
 		}
 	}

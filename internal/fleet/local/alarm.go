@@ -9,6 +9,7 @@ import (
 	"example.com/tenure/holder"
 	"example.com/tenure/internal/fleet/alarm"
 	"example.com/tenure/internal/fleet/running"
+	"example.com/tenure/internal/fleet/waiting"
 )
 
 // Responsible reports whether an alarm of the tenant would run on this replica, or wake
@@ -22,14 +23,14 @@ func (s *Tenants[T]) Responsible(name string) bool {
 	if r := s.lookup(name); r.tenancy != nil {
 		return s.startsJobs(r)
 	}
-	mine, _ := s.responsible(name, s.table.Nominee)
+	mine, _ := s.responsible(&Query{Tenant: name}, s.table.Nominee)
 	return mine
 }
 
 // IsBusy reports whether a request was refused, or timed out, for lack of capacity.
 func IsBusy(err error) bool {
 	var unavailable *tenure.UnavailableError
-	return errors.As(err, &unavailable) && (unavailable.Reason == overloaded.reason || errors.Is(err, ErrFull) ||
+	return errors.As(err, &unavailable) && (unavailable.Reason == overloaded.reason || errors.Is(err, ErrFull) || errors.Is(err, waiting.ErrFull) ||
 		errors.Is(err, running.ErrTimeout) || errors.Is(err, running.ErrQueueFull) || errors.Is(err, context.DeadlineExceeded))
 }
 

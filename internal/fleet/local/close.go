@@ -36,6 +36,7 @@ func (p *tenancy[T]) wantClose() {
 		p.closing = new(closing)
 	}
 	p.closing.wanted = time.Now()
+	p.requests.measure()
 }
 
 // close gives an open tenant a reason to close. The caller holds the lock.
@@ -57,6 +58,9 @@ func (s *Tenants[T]) queueClose(r *record[T], p *tenancy[T]) {
 	inGrace := func(q *request) bool {
 		return !q.sent.IsZero() && !q.began.After(c.wanted) && !s.graceOver(c, q.began) && s.isWork(q)
 	}
+	isUrgent := func() bool { // a long request that began now might not finish in time
+		return s.Patient && !s.hasTimeToServe() && p.requests.contains(func(q *request) bool { return q.began.After(c.wanted) && s.isLongRequest(q) })
+	}
 	again := func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -68,7 +72,7 @@ func (s *Tenants[T]) queueClose(r *record[T], p *tenancy[T]) {
 		switch {
 		case s.awaitsLongWork(r):
 			p.requests.hurryAtEndOf(s.isLongWork, time.AfterFunc(s.limits.longWork, again))
-		case r.Reason > lifecycle.Idle && p.requests.contains(inGrace):
+		case r.Reason > lifecycle.Idle && p.requests.contains(inGrace) && !isUrgent():
 			time.AfterFunc(s.limits.moment, again)
 		default:
 			s.signal(r.name, lifecycle.CloseDue)
@@ -160,20 +164,21 @@ func (s *Tenants[T]) awaitRequests(r *record[T], p *tenancy[T], quiet <-chan str
 		}
 		newest, busy := p.requests.activity()
 		changed, overdue := s.nextChange(r.name), busy && (s.graceOver(p.closing, newest) || s.graceOver(p.closing, began))
+		mayFinish := s.mayFinish(r)
 		s.mu.Unlock()
-		if overdue {
+		if overdue && !p.requests.contains(mayFinish) && !(inGrace && p.requests.contains(s.isLongWork)) {
 			s.cancelRequests(r, p, quiet)
 			return true
 		}
-		// A stream has no end to wait for. One that is still sending gets a moment to finish.
+		// Any other stream has no end to wait for. One that is still sending gets a moment to finish.
 		switch {
 		case inGrace && p.requests.contains(s.isWork):
 		case inGrace:
-			p.requests.cancelStreams(s.SocketIdle)
+			p.requests.cancelStreams(s.SocketIdle, mayFinish)
 		case time.Since(began) < s.limits.moment:
-			p.requests.cancelStreams(s.limits.moment)
+			p.requests.cancelStreams(s.limits.moment, mayFinish)
 		default:
-			p.requests.cancelStreams(0)
+			p.requests.cancelStreams(0, mayFinish)
 		}
 		select {
 		case <-quiet:
@@ -203,12 +208,15 @@ func (s *Tenants[T]) relieve(r *record[T], p *tenancy[T], held time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	newest, _ := p.requests.activity()
+	mayFinish := s.mayFinish(r)
+	prolongsHold := func(q *request) bool { return q.began.Sub(p.closing.held) < s.limits.reliefAny && mayFinish(q) }
 	limit := admitNone
 	switch {
 	case r.Reason == lifecycle.Broken || r.Reason == lifecycle.Delete || p.ctx.Err() != nil:
 	case max(held, time.Since(newest)) < s.limits.reliefAny: // older requests are too slow to admit more of
 		limit = admitAll
-	case held < s.limits.reliefNested:
+	case r.waiters.nested == 0:
+	case held < s.limits.reliefNested, s.Patient && p.requests.contains(prolongsHold):
 		limit = admitNested
 	}
 	if p.requests.relieve(limit) {

@@ -67,11 +67,28 @@ type requestContext struct {
 	mu          sync.Mutex // guards changed, and serializes bind, followTenancy and end
 	ended       atomic.Bool
 	interrupted atomic.Bool
-	isBound     atomic.Bool                             // bound and cancel are set
-	detached    atomic.Pointer[context.CancelCauseFunc] // see Request.Detach
+	isBound     atomic.Bool                     // bound and cancel are set
+	detached    atomic.Pointer[detachedContext] // see Request.Detach
 	bound       context.Context
 	cancel      context.CancelCauseFunc
 	changed     chan struct{} // unless nil, closed at bind and at the end
+}
+
+// A detachedContext has the values of a request, and outlasts the request's caller.
+type detachedContext struct {
+	context.Context
+	cancel context.CancelCauseFunc
+	values context.Context
+}
+
+func (c *detachedContext) Value(key any) any { return c.values.Value(key) }
+
+// lasting returns a context that is not cancelled while the request's socket outlives its handler.
+func (c *requestContext) lasting() context.Context {
+	if detached := c.detached.Load(); detached != nil {
+		return detached
+	}
+	return c
 }
 
 // Wait implements ctxwait.Waiter. It watches each cause of a cancellation, and needs no binding.
@@ -161,8 +178,8 @@ func (c *requestContext) interrupt() {
 	c.interrupted.Store(true)
 	c.bind()
 	c.cancel(ErrMoved)
-	if cancel := c.detached.Load(); cancel != nil {
-		(*cancel)(ErrMoved)
+	if detached := c.detached.Load(); detached != nil {
+		detached.cancel(ErrMoved)
 	}
 }
 

@@ -26,6 +26,7 @@ func (s *Tenants[T]) Delete(ctx context.Context, q *Query) error {
 	if err := s.checkDelete(ctx, q.Tenant); err != nil {
 		return err
 	}
+	defer q.unpark()
 	s.mu.Lock()
 	r := s.record(q.Tenant)
 	r.waiters.deletes++
@@ -37,7 +38,7 @@ func (s *Tenants[T]) Delete(ctx context.Context, q *Query) error {
 		s.notify(r)
 	}()
 	for {
-		result, changed, err := s.startDelete(r, q)
+		result, changed, err := s.startDelete(ctx, r, q)
 		if err != nil {
 			return err
 		}
@@ -82,10 +83,10 @@ func (s *Tenants[T]) checkDelete(ctx context.Context, name string) error {
 
 // startDelete starts a deletion if this replica is responsible and the tenant is not in
 // transition. changed is closed when another try may succeed.
-func (s *Tenants[T]) startDelete(r *record[T], q *Query) (result <-chan error, changed <-chan struct{}, err error) {
+func (s *Tenants[T]) startDelete(ctx context.Context, r *record[T], q *Query) (result <-chan error, changed <-chan struct{}, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	mine, err := s.responsible(r.name, s.eraser)
+	mine, err := s.responsible(q, s.eraser)
 	if r.deletion == nil {
 		s.step(r.name, lifecycle.Event{Kind: lifecycle.DeleteRequested, Chosen: mine})
 		if r.deletion != nil {
@@ -95,6 +96,7 @@ func (s *Tenants[T]) startDelete(r *record[T], q *Query) (result <-chan error, c
 	if err != nil {
 		return nil, nil, err
 	}
+	q.expectsOwner = s.expectsOwner(ctx, q)
 	return result, s.nextChange(r.name), nil
 }
 

@@ -23,31 +23,36 @@ func (s *Tenants[T]) sinceDecision(c *closing) time.Duration {
 // graceLeft returns how much of Config.Grace an open tenant has left. Only a planned close
 // of a healthy tenant has any.
 func (s *Tenants[T]) graceLeft(r *record[T]) time.Duration {
-	if s.Grace == 0 || s.stopped() || r.tenancy.gate() != lifecycle.Held {
+	if s.Grace == 0 || !s.isPlanned(r) {
 		return 0
 	}
-	wanted := r.Reason == lifecycle.Move && s.table.Tenant(r.name).Taker.Runs()
-	if !wanted && r.Reason != lifecycle.Shutdown {
-		return 0
-	}
-	switch s.table.Vacates(s.table.Peer(s.Me)) {
-	case "", placement.Leaving, placement.Cordoned:
-		return max(s.Grace-s.sinceDecision(r.tenancy.closing), 0)
-	}
-	return 0 // this replica has a fault
+	return max(s.Grace-s.sinceDecision(r.tenancy.closing), 0)
 }
 
-// awaitsLongWork reports whether an open tenant's close must wait for a running request.
+// isPlanned reports whether an open tenant closes although it and its replica are healthy.
+func (s *Tenants[T]) isPlanned(r *record[T]) bool {
+	wanted := r.Reason == lifecycle.Move && s.table.Tenant(r.name).Taker.Runs()
+	if !wanted && r.Reason != lifecycle.Shutdown || s.stopped() || r.tenancy.gate() != lifecycle.Held {
+		return false
+	}
+	why := s.table.Vacates(s.table.Peer(s.Me))
+	return why == "" || why == placement.Leaving || why == placement.Cordoned
+}
+
+// awaitsLongWork reports whether an open tenant is served while its close waits for a running request.
 func (s *Tenants[T]) awaitsLongWork(r *record[T]) bool {
-	return s.graceLeft(r) > 0 && r.tenancy.requests.contains(s.isLongWork)
+	return s.graceLeft(r) > s.earlyHold(r) && r.tenancy.requests.contains(s.isLongWork) || s.servesLateArrivals(r)
 }
 
 // isLongWork reports whether a request takes too long to hold other requests for, and does
 // not count as hung.
 func (s *Tenants[T]) isLongWork(q *request) bool {
-	age := time.Since(q.began)
-	hangs := q.sent.IsZero() && s.HungAfter > 0 && age >= max(s.HungAfter, q.timeout)
-	return age >= s.limits.longWork && !hangs && s.isWork(q)
+	return time.Since(q.began) >= s.limits.longWork && !s.hangs(q, time.Now()) && s.isWork(q)
+}
+
+// hangs reports whether a request counts as hung at the given time.
+func (s *Tenants[T]) hangs(q *request, at time.Time) bool {
+	return q.sent.IsZero() && s.HungAfter > 0 && at.Sub(q.began) >= max(s.HungAfter, q.timeout)
 }
 
 // isWork is false for an idle WebSocket.

@@ -21,6 +21,10 @@ type Query struct {
 	Create   bool      // a wake skips Exists, and its Open is Creating
 	Deadline time.Time // for waiting; if zero, the first wait sets it from Patience
 
+	Forwards bool   // the caller forwards the request if another replica must serve it
+	Client   Client // nil unless it is an HTTP request
+	Size     int    // the bytes that the request keeps in memory while it waits
+
 	// Timeout is how long the request is expected to run at most, or 0 if that is unknown.
 	Timeout time.Duration
 
@@ -32,6 +36,7 @@ type Query struct {
 	// waiters would start together.
 	Slot *running.Slot
 
+	wait
 	waiting time.Time // when the request first had to wait
 	attempt *progress // the latest attempt to open the tenant that the request waited for
 	counted bool      // by the follower
@@ -74,6 +79,7 @@ func noTenant(name string) error { return fmt.Errorf("%.64q: %w", name, tenanter
 // Enter admits a request once its tenant is open on this replica. The caller must then
 // call Run. After an error, the request has not been executed.
 func (s *Tenants[T]) Enter(ctx context.Context, q *Query) (*Request[T], error) {
+	defer q.unpark()
 	s.mu.Lock()
 	request, changed, err := s.locate(ctx, q)
 	if changed == nil {
@@ -85,8 +91,13 @@ func (s *Tenants[T]) Enter(ctx context.Context, q *Query) (*Request[T], error) {
 	if q.Create {
 		r.waiters.creates++
 	}
+	nested := Nested(ctx)
+	if nested {
+		r.waiters.nested++
+	}
 	q.waiting = time.Now()
 	for changed != nil {
+		q.expectsOwner = s.expectsOwner(ctx, q)
 		s.mu.Unlock()
 		err = s.await(ctx, q, changed)
 		s.mu.Lock()
@@ -98,6 +109,9 @@ func (s *Tenants[T]) Enter(ctx context.Context, q *Query) (*Request[T], error) {
 	}
 	if q.Create {
 		r.waiters.creates--
+	}
+	if nested {
+		r.waiters.nested--
 	}
 	s.stopWaiting(r)
 	s.mu.Unlock()
@@ -127,27 +141,6 @@ func (s *Tenants[T]) stopWaiting(r *record[T]) {
 	}
 }
 
-// await waits for a change, at most until the query's deadline.
-func (s *Tenants[T]) await(ctx context.Context, q *Query, changed <-chan struct{}) error {
-	q.Slot.Release()
-	q.Slot = nil
-	if q.Deadline.IsZero() {
-		q.Deadline = time.Now().Add(s.Work.Patience)
-	}
-	ctx, cancel := context.WithDeadline(ctx, q.Deadline)
-	defer cancel()
-	select {
-	case <-changed:
-		return nil
-	case <-ownRunStopped(ctx, q.Tenant):
-		return &tenure.UnavailableError{Key: s.keys.Tenant(q.Tenant), Reason: "the tenant is closing, and waits for the Run that has made this call; use the value that Run has received", Err: ErrMoved}
-	case <-s.Work.Life.Done():
-		return &tenure.UnavailableError{Key: s.keys.Tenant(q.Tenant), Reason: "nothing was done", Err: ErrClosed}
-	case <-ctx.Done():
-		return &tenure.UnavailableError{Key: s.keys.Tenant(q.Tenant), Reason: "no replica is serving the tenant", Err: ctx.Err()}
-	}
-}
-
 // explain replaces the error of a wait that timed out for lack of a slot. The caller
 // holds the lock.
 func (s *Tenants[T]) explain(q *Query, err error) error {
@@ -173,7 +166,7 @@ func (s *Tenants[T]) locate(ctx context.Context, q *Query) (*Request[T], <-chan 
 	if q.current && q.attempt.refusal != nil {
 		return nil, nil, s.refused(name, q.attempt.refusal)
 	}
-	mine, err := s.responsible(name, func(name string) *state.Peer { return s.nominee(name, q.Entry) })
+	mine, err := s.responsible(q, func(name string) *state.Peer { return s.nominee(name, q.Entry) })
 	if err != nil {
 		return nil, nil, err
 	}
@@ -181,7 +174,9 @@ func (s *Tenants[T]) locate(ctx context.Context, q *Query) (*Request[T], <-chan 
 		return nil, nil, err
 	}
 	if owner := s.stalledOwner(name); owner != nil {
-		return nil, nil, s.Elsewhere(Referral{Tenant: name, To: owner})
+		if err := s.refer(q, Referral{Tenant: name, To: owner}); err != nil {
+			return nil, nil, err
+		}
 	}
 	if s.leaving() && r.tenancy == nil && !s.table.AnyTakes() { // a wait would only delay the exit
 		return nil, nil, &tenure.UnavailableError{Key: s.keys.Tenant(name), Reason: "this replica is stopping, and no other accepts tenants"}
@@ -236,13 +231,14 @@ func (s *Tenants[T]) notifyAfter(delay time.Duration, name string) {
 }
 
 // responsible reports whether this replica should acquire a tenant that it does
-// not serve. False without an error means that the tenant is in transition.
+// not serve. False without an error means that the request has to wait.
 // choose picks the replica for a tenant without an owner. The caller holds the lock.
-func (s *Tenants[T]) responsible(name string, choose func(tenant string) *state.Peer) (bool, error) {
+func (s *Tenants[T]) responsible(q *Query, choose func(tenant string) *state.Peer) (bool, error) {
+	name := q.Tenant
 	t, r, onDemand := s.table.Lookup(name), s.lookup(name), s.table.OnDemand
 	switch route := r.Route(s.view(name, r)); {
 	case route == lifecycle.Forward:
-		return false, s.Elsewhere(Referral{Tenant: name, To: t.Owner, Decides: onDemand})
+		return false, s.refer(q, Referral{Tenant: name, To: t.Owner, Decides: onDemand})
 	case route == lifecycle.Wait:
 		return false, nil
 	case !state.IsTenant(name):
@@ -257,5 +253,5 @@ func (s *Tenants[T]) responsible(name string, choose func(tenant string) *state.
 	if p == nil || s.isMe(p) {
 		return p != nil, nil
 	}
-	return false, s.Elsewhere(Referral{Tenant: name, To: p, New: true, Decides: true})
+	return false, s.refer(q, Referral{Tenant: name, To: p, New: true, Decides: true})
 }

@@ -30,7 +30,7 @@ type record[T any] struct {
 }
 
 // waiters counts the calls that wait for one tenant.
-type waiters struct{ requests, creates, deletes int32 } // requests includes creates
+type waiters struct{ requests, creates, nested, deletes int32 } // requests includes creates and nested
 
 // The caller of every method below holds the lock.
 

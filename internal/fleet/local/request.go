@@ -17,14 +17,15 @@ import (
 	"example.com/tenure/internal/tenanterr"
 )
 
-// A Request is a call that has entered its tenant. The tenant stays open until Run returns.
+// A Request is a call that has entered its tenant. The tenant stays open until the request ends.
 type Request[T any] struct {
 	request
-	Slot    *running.Slot // released when the request ends or becomes a stream; may be nil
-	tenants *Tenants[T]
-	tenancy *tenancy[T]
-	syncErr atomic.Pointer[syncError] // the first failure of Sync
-	trims   bool                      // the tenant must free its caches afterwards
+	Slot        *running.Slot // released when the request ends or becomes a stream; may be nil
+	tenants     *Tenants[T]
+	tenancy     *tenancy[T]
+	syncErr     atomic.Pointer[syncError] // the first failure of Sync
+	awaitSocket func()                    // see Linger
+	trims       bool                      // the tenant must free its caches afterwards
 }
 
 // admit is where every request enters, and Run where it leaves. It returns nil if the
@@ -84,7 +85,7 @@ func (c *Request[T]) Lease() *holder.Lease { return c.tenancy.lease }
 // Run calls work between two checks of the gate, and ends the request.
 func (c *Request[T]) Run(work func(ctx context.Context, t T) error) error {
 	p := c.tenancy
-	defer c.Leave()
+	defer c.finish()
 	broken := false
 	err := p.lease.Do(c.ctx.Context, func(context.Context) error {
 		err := work(&c.ctx, p.value)
@@ -113,6 +114,25 @@ func (c *Request[T]) Run(work func(ctx context.Context, t T) error) error {
 		c.tenants.Reopen(c.ctx.tenant, err)
 	}
 	return err
+}
+
+// Linger keeps the request in its tenant after Run, until awaitSocket has returned. Only the
+// work of Run may call it, and Detach must precede it.
+func (c *Request[T]) Linger(awaitSocket func()) { c.awaitSocket = awaitSocket }
+
+// finish ends the request when Run returns, or later if it lingers.
+func (c *Request[T]) finish() {
+	if c.awaitSocket == nil {
+		c.Leave()
+		return
+	}
+	go func() {
+		defer c.Leave()
+		c.awaitSocket()
+		if cause := c.ctx.closeCause(); cause != nil {
+			c.logCut(cause)
+		}
+	}()
 }
 
 // logCut reports a request that was cancelled because its tenant closes. A stream or a job may
@@ -145,7 +165,7 @@ func (c *Request[T]) CheckLease() error { return c.tenancy.lease.AssertHeld() }
 // outlasts the caller's. Call it at most once, and before MarkStream.
 func (c *Request[T]) Detach() (context.Context, context.CancelCauseFunc) {
 	ctx, cancel := c.tenancy.lease.WithContext(c.tenancy.ctx)
-	c.ctx.detached.Store(&cancel)
+	c.ctx.detached.Store(&detachedContext{ctx, cancel, &c.ctx})
 	return ctx, cancel
 }
 
@@ -197,7 +217,7 @@ func (c *Request[T]) sync() error {
 		return nil
 	}
 	if c.syncErr.Load() == nil {
-		err := s.Service.Sync(c.tenancy.value, ungated{&c.ctx})
+		err := s.Service.Sync(c.tenancy.value, ungated{c.ctx.lasting()})
 		if err == nil {
 			return nil
 		}
@@ -225,6 +245,8 @@ type Gate interface {
 	// MarkStream declares that the response has no known end. A close then cancels
 	// the request instead of waiting for it.
 	MarkStream()
+	// MarkFiniteStream is like MarkStream, but a planned move first gives the request time to finish.
+	MarkFiniteStream()
 }
 
 // GateOf returns the gate of the innermost request that ctx belongs to, or nil.
@@ -273,15 +295,25 @@ func (c *Request[T]) AssertHeld() error {
 	if err := c.sync(); err != nil {
 		return err
 	}
-	c.tenancy.requests.noteSent(&c.request, false)
+	c.tenancy.requests.noteSent(&c.request, ofAnyResponse)
 	return c.tenancy.lease.AssertHeld()
 }
 
 // MarkStream implements [Gate].
 func (c *Request[T]) MarkStream() {
 	c.Slot.Release()
-	c.tenancy.requests.noteSent(&c.request, true)
+	c.tenancy.requests.noteSent(&c.request, ofSubscription)
 }
+
+// MarkFiniteStream implements [Gate].
+func (c *Request[T]) MarkFiniteStream() {
+	c.Slot.Release()
+	c.tenancy.requests.noteSent(&c.request, ofStream)
+}
+
+// MarkRepeatable declares that the request would notice a cancellation, and could then run again
+// for as long as it has sent nothing.
+func (c *Request[T]) MarkRepeatable() { c.repeatable.Store(true) }
 
 // IsStream reports whether the request was marked as a stream.
 func (c *Request[T]) IsStream() bool {

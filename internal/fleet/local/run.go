@@ -38,6 +38,7 @@ func (s *Tenants[T]) startRun(r *record[T], p *tenancy[T]) {
 func (s *Tenants[T]) callRun(ctx context.Context, r *record[T], p *tenancy[T]) {
 	began := time.Now()
 	marked := context.WithValue(ctx, runKey{r.name}, ctx.Done())
+	marked = context.WithValue(marked, runKey{}, true)
 	err := task.Guard("Run", func() error { return s.Service.Run(marked, p.value) })
 	took, cancelled := time.Since(began), ctx.Err() != nil
 	if err == nil || cancelled || took >= longestRunPause {
@@ -91,6 +92,7 @@ func (s *Tenants[T]) awaitRun(r *record[T], p *tenancy[T]) {
 }
 
 // A runKey marks the contexts that derive from a tenant's Run, also without its cancellation.
+// The zero value stands for any tenant.
 type runKey struct{ tenant string }
 
 // ownRunStopped returns a channel that is closed when the tenant's close waits for the caller. It is

@@ -116,7 +116,8 @@ func (s *Tenants[T]) follow(r *record[T], before lifecycle.Tenant) {
 	if a != nil && r.Attempt == lifecycle.NoAttempt {
 		s.endAttempt(r, before)
 	} else if a == nil && r.Attempt != lifecycle.NoAttempt {
-		r.attempt = new(attempt[T])
+		t := s.table.Lookup(r.name)
+		r.attempt = &attempt[T]{takesOver: t != nil && t.Deserted() || r.Attempt == lifecycle.Claim && r.Previous > 0}
 	}
 	if r.Deleting() && !before.Deleting() {
 		r.deletion = &deletion{result: make(chan error, 1)}

@@ -12,6 +12,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -25,6 +26,7 @@ import (
 	"example.com/tenure/internal/fleet/state"
 	"example.com/tenure/internal/fleet/stats"
 	"example.com/tenure/internal/fleet/task"
+	"example.com/tenure/internal/fleet/waiting"
 )
 
 // Package fleet exports or matches these errors.
@@ -67,6 +69,13 @@ type Config[T any] struct {
 	// called with the lock held.
 	AnnounceFailing func(bool)
 
+	// Patient is set unless the user has chosen Patience. A request may then wait longer than
+	// that for its tenant's next owner, and so a move can give running requests more time.
+	Patient bool
+	Room    *waiting.Room
+	Lookout *waiting.Lookout
+	Outages *waiting.Outages
+
 	SocketIdle            time.Duration // see fleet.Config
 	Grace, HungAfter      time.Duration // see fleet.Config
 	OpenTimeout, MoveTime time.Duration
@@ -101,6 +110,8 @@ type Tenants[T any] struct {
 	closers  *task.Pool
 	orphans  chan struct{} // holds a token if there may be orphans to take
 	backlog  chan struct{} // holds a token if a tenant had to wait for its turn to open
+
+	drainEnd atomic.Pointer[time.Time] // the deadline of the drain, if it has one
 
 	mu               sync.Mutex // "the lock", which guards the rest
 	table            *state.Table

@@ -13,6 +13,10 @@ type timing struct {
 	reliefNested time.Duration // for which it may admit nested requests
 	slowOwner    time.Duration // after which requests go to an owner that has not handed over
 
+	handOver    time.Duration // that a drain keeps after its requests, to close and release their tenants
+	refusalTime time.Duration // that it keeps to refuse the requests that still wait
+	lateRenewal time.Duration // after a crash, within which the last renewal may still be granted
+
 	wakeWait time.Duration // for a turn, during a burst
 	shedWait time.Duration // for a turn, during an overload
 
@@ -29,6 +33,7 @@ func newTiming(patience time.Duration) timing {
 		moment: patience / 50, holdCheck: max(patience/100, time.Millisecond), grace: patience * 4 / 5,
 		reliefAny: patience / 5, reliefNested: patience * 3 / 5, slowOwner: patience / 50,
 		wakeWait: patience * 4 / 5, shedWait: patience / 10,
+		handOver: patience * 3 / 5, refusalTime: patience * 3 / 10, lateRenewal: patience / 5,
 		longWork:   patience / 5,
 		fastClose:  patience / 5,
 		closeStall: stall{after: 2 * patience, request: 2 * patience, all: 2 * patience},

@@ -43,7 +43,11 @@ func (p *planning) narrow(movable []tenantsByWeight, least int64) (moved bool) {
 		if gap <= 1 || p.Balance == BalanceBig && gap <= least {
 			return moved
 		}
-		tenant := movable[fullest].take(gap, least, func(i int) bool { return !slices.Contains(p.Tenants[i].Barred, emptiest) })
+		fits := func(i int) bool { return !slices.Contains(p.Tenants[i].Barred, emptiest) }
+		tenant := movable[fullest].take(gap, least, func(i int) bool { return !p.Tenants[i].Busy && fits(i) })
+		if tenant < 0 {
+			tenant = movable[fullest].take(gap, least, fits)
+		}
 		if tenant < 0 {
 			p.targets = slices.DeleteFunc(p.targets, func(i int) bool { return i == fullest })
 			continue

@@ -58,11 +58,18 @@ func (p *planning) level(added int64) int64 {
 // choose returns the highest-ranking target on which the tenant fits below the
 // level, or else the least loaded one, or -1 if all are barred. Because of the
 // ranking, replicas whose views differ slightly disagree about few tenants.
+//
+// In a drain, the newest target ranks highest, because a rollout stops the older ones next.
 func (p *planning) choose(t *Tenant, level int64) int {
 	best, leastExcess, highest := -1, int64(0), uint64(0)
+	drains := t.At >= 0 && p.Replicas[t.At].Vacate == Leaving
 	for _, i := range p.targets {
 		excess, rank := max(0, p.load[i]+t.Weight-level), Rank(t.Hash, p.Replicas[i].Hash)
-		if (best < 0 || excess < leastExcess || excess == leastExcess && rank > highest) && !slices.Contains(t.Barred, i) {
+		outranks := rank > highest
+		if drains && best >= 0 && p.Replicas[i].Joined != p.Replicas[best].Joined {
+			outranks = p.Replicas[i].Joined > p.Replicas[best].Joined
+		}
+		if (best < 0 || excess < leastExcess || excess == leastExcess && outranks) && !slices.Contains(t.Barred, i) {
 			best, leastExcess, highest = i, excess, rank
 		}
 	}

@@ -19,6 +19,7 @@ type Situation struct {
 type Replica struct {
 	Hash   uint64 // of its owner
 	Load   int64  // of its tenants that the situation does not list
+	Joined uint64 // higher for a replica that has joined later
 	Target bool   // may be given tenants
 	Vacate Reason // why its tenants have to go elsewhere, "" if they may stay
 }
@@ -30,6 +31,7 @@ type Tenant struct {
 	At     int    // its owner, or where it is on its way to, which counts as done; -1 if it is free
 	Moving bool   // on its way
 	Stays  bool   // has moved lately: not to be moved for the balance alone
+	Busy   bool   // runs a long request, for which a move would pause it
 	Tried  bool   // some can't open it, and who has it may only be trying to: no load to balance
 	Barred []int
 }

@@ -45,7 +45,7 @@ func (p *Planner) situation(table *state.Table, now time.Time) (s situation) {
 	for i, r := range peers {
 		numbers[r] = i
 		versions[r.Version] = true
-		s.Replicas = append(s.Replicas, placement.Replica{Hash: r.Hash, Target: table.Trusts(r, now, p.Quiet) && !r.Full && !r.Fails(), Vacate: table.Vacates(r)})
+		s.Replicas = append(s.Replicas, placement.Replica{Hash: r.Hash, Joined: r.Joined(), Target: table.Trusts(r, now, p.Quiet) && !r.Full && !r.Fails(), Vacate: table.Vacates(r)})
 	}
 	if !slices.ContainsFunc(s.Replicas, func(r placement.Replica) bool { return r.Target }) {
 		for i, r := range peers { // better one that may crash than none
@@ -60,8 +60,9 @@ func (p *Planner) situation(table *state.Table, now time.Time) (s situation) {
 	if len(p.weights) == 0 { // the previous planner may be draining right now
 		weight = table.Weights(now)
 	}
+	busy := table.WithLongRequests()
 	for t := range table.All() {
-		c := placement.Tenant{Weight: weight(t), At: -1}
+		c := placement.Tenant{Weight: weight(t), At: -1, Busy: busy(t.Name)}
 		candidate, given := numbers[t.Candidate]
 		switch {
 		case t.Retired && p.listed(t) && now.Sub(t.Restored) >= planEvery: // the table may lag behind the last removal

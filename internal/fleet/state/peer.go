@@ -41,6 +41,19 @@ type Peer struct {
 // Runs reports whether the peer is there, as far as is known.
 func (p *Peer) Runs() bool { return p != nil && len(p.keys) > 0 && !p.overdue }
 
+// Overdue reports whether the peer has missed its renewals, and its leases have not expired yet.
+func (p *Peer) Overdue() bool { return p != nil && len(p.keys) > 0 && p.overdue && !p.expired }
+
+// AttrJoined is the member key parameter with the Unix time of Join, in milliseconds and base 36.
+// A table's own times would not do, because a new planner sees all members appear together.
+const AttrJoined = "j"
+
+// Joined returns the value of AttrJoined, or 0 if the member has none.
+func (p *Peer) Joined() uint64 {
+	joined, _ := strconv.ParseUint(p.Attrs.Get(AttrJoined), 36, 64)
+	return joined
+}
+
 // AttrProtocol is the member key parameter that holds Protocol. Version 1 lacks it.
 const AttrProtocol = "v"
 

@@ -129,6 +129,21 @@ func (t *Table) addReports(s *Status) {
 	}
 }
 
+// WithLongRequests returns a function that reports whether a tenant has recently run a long request.
+func (t *Table) WithLongRequests() func(tenant string) bool {
+	digests := make(map[uint32]bool)
+	for key, owner := range t.messages.reports {
+		if !strings.Contains(key, `{"long":`) || !t.peers[owner].Runs() { // the caller holds the lock that requests need
+			continue
+		}
+		report, _ := load.Parse(strings.TrimPrefix(key, t.Reports(owner)))
+		for _, digest := range report.Long {
+			digests[digest] = true
+		}
+	}
+	return func(tenant string) bool { return len(digests) > 0 && digests[load.Digest(tenant)] }
+}
+
 // PublishedCause returns why the tenant may be unserved, as far as the keys say.
 func (t *Table) PublishedCause(tenant string) string {
 	for key, owner := range t.messages.reports {

@@ -58,6 +58,13 @@ type plannedMove struct {
 // it can't serve it.
 func (t *Tenant) Served() bool { return t.Owner.Runs() && !slices.Contains(t.Barred, t.Owner) }
 
+// Deserted reports whether the tenant's last owner has died or is leaving.
+func (t *Tenant) Deserted() bool { return t.last != nil && (!t.last.Runs() || t.last.Leaving) }
+
+// FailsToOpen reports whether several replicas could not serve the tenant, so that the next
+// one will probably fail too. A replica whose fixed list lacks the tenant has not tried.
+func (t *Tenant) FailsToOpen() bool { return len(t.Barred) > 1 && len(t.Listers) == 0 }
+
 // Known reports whether the tenant is to be served: somebody had it, or the planner says
 // that it is listed and that nobody could have it yet.
 func (t *Tenant) Known() bool { return !t.Retired && (t.Epoch > 0 || t.lister.Runs()) }

@@ -35,6 +35,7 @@ type Alarms struct {
 // Gauges are the values that a replica computes from its current state.
 type Gauges struct {
 	Open, Unserved, Quarantined, Unreachable int
+	Waiting                                  int
 	Problems                                 map[load.Kind]int
 }
 
@@ -75,7 +76,7 @@ func (f *Fleet) Woke() { f.wakes.Add(1) }
 // Evicted records that a tenant was put to sleep: "idle" or "capacity".
 func (f *Fleet) Evicted(reason string) { f.evictions.add(reason) }
 
-// Refused records that a request was refused: "busy", "full", "overloaded" or "unknown".
+// Refused records that a request was refused: "busy", "full", "overloaded", "unknown" or "waiting".
 func (f *Fleet) Refused(reason string) { f.refusals.add(reason) }
 
 // Deleted records that a tenant was deleted.
@@ -106,6 +107,7 @@ func (f *Fleet) Write(w io.Writer, name string, g Gauges) error {
 		out.Counter("tenure_fleet_moves_total", "Tenants that changed owner, by reason. The old owner counts affinity, balance, cordoned, leaving, no-store, unreachable and wrong-clock. The new owner counts failover, except in an on-demand fleet.", c.count, "fleet", name, "reason", c.reason)
 	}
 	out.Histogram("tenure_fleet_move_seconds", "Duration of planned moves at the old owner.", &f.moveTime, "fleet", name)
+	out.Gauge("tenure_fleet_requests_waiting", "Requests that wait on this replica for the next owner of their tenant, in a move or after a crash.", float64(g.Waiting), "fleet", name)
 	out.Histogram("tenure_fleet_wait_seconds", "Time that requests waited for a tenant to open or move. Requests that did not wait are not counted.", &f.waitTime, "fleet", name)
 	out.Counter("tenure_fleet_forwards_total", "Attempts to forward a request to another replica.", f.forwards.Load(), "fleet", name)
 	for _, c := range f.forwardFailures.counts("identity", "interrupted", "moved", "unreachable") {
@@ -115,8 +117,8 @@ func (f *Fleet) Write(w io.Writer, name string, g Gauges) error {
 	for _, c := range f.evictions.counts("capacity", "idle") {
 		out.Counter("tenure_fleet_evictions_total", "On-demand tenants that were put to sleep, by reason: idle or capacity.", c.count, "fleet", name, "reason", c.reason)
 	}
-	for _, c := range f.refusals.counts("busy", "full", "overloaded", "unknown") {
-		out.Counter("tenure_fleet_refusals_total", "Requests that were refused, by reason: busy (MaxRunning), full, overloaded (too many tenants wait to open) or unknown (no such tenant).", c.count, "fleet", name, "reason", c.reason)
+	for _, c := range f.refusals.counts("busy", "full", "overloaded", "unknown", "waiting") {
+		out.Counter("tenure_fleet_refusals_total", "Requests that were refused, by reason: busy (MaxRunning), full, overloaded (too many tenants wait to open), unknown (no such tenant) or waiting (too many requests wait for a new owner).", c.count, "fleet", name, "reason", c.reason)
 	}
 	out.Counter("tenure_fleet_deletions_total", "Tenants that this replica deleted.", f.deletions.Load(), "fleet", name)
 	out.Histogram("tenure_fleet_alarm_seconds", "Duration of calls of Alarm.", &f.Alarms.Time, "fleet", name)

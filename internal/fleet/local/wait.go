@@ -1,0 +1,254 @@
+package local
+
+import (
+	"context"
+	"time"
+
+	"example.com/tenure"
+	"example.com/tenure/internal/fleet/lifecycle"
+	"example.com/tenure/internal/fleet/waiting"
+)
+
+// This file decides how long a request waits. Every request may wait for Patience. One whose
+// tenant is getting a new owner, in a move or after a crash, is parked: it takes memory from the
+// replica's waiting room, and its deadline moves forward for as long as the cluster has a leader.
+
+// A Client is the connection on which a request has arrived.
+type Client interface {
+	// Park prepares the connection for a long wait, and returns the request's size in bytes.
+	Park() int
+}
+
+// A wait is the state of a query that has had to wait.
+type wait struct {
+	parked    time.Time // when it was first parked
+	leaveRoom func()    // nil unless it is parked now
+	endTurn   func()    // nil unless it has a turn to continue
+
+	target   string    // the owner to which it was last referred
+	referred time.Time // when it was first referred to that owner
+
+	// These say what the next wait is for.
+	expectsOwner bool
+	outage       *waiting.Outage // of the path to target
+	chosen       bool            // it tries that path despite the outage
+}
+
+// unpark frees the query's memory in the waiting room, before it runs or is forwarded.
+func (w *wait) unpark() {
+	if w.leaveRoom != nil {
+		w.leaveRoom()
+		w.leaveRoom = nil
+	}
+}
+
+func (w *wait) passTurn() {
+	if w.endTurn != nil {
+		w.endTurn()
+		w.endTurn = nil
+	}
+}
+
+// End frees what the query holds, once its request has finished.
+func (w *wait) End() {
+	w.unpark()
+	w.passTurn()
+}
+
+// Path returns the path to the owner to which the query was last referred.
+func (q *Query) Path() waiting.Path { return waiting.Path{Owner: q.target, HTTP: q.Client != nil} }
+
+// refer returns the error that sends a request to another replica, or nil if the request
+// waits here instead. The caller holds the lock.
+func (s *Tenants[T]) refer(q *Query, r Referral) error {
+	if !q.Forwards {
+		return s.Elsewhere(r)
+	}
+	if r.New {
+		if t := s.table.Lookup(r.Tenant); t != nil && t.Owner.Overdue() {
+			return nil // it would occupy a connection to the successor until the lease has expired
+		}
+	}
+	if q.target != r.To.Owner {
+		q.target = r.To.Owner
+		q.referred = time.Now()
+	}
+	if o := s.Outages.Of(q.Path()); o != nil && !q.chosen {
+		q.outage = o
+		return nil
+	}
+	q.chosen = false
+	return s.Elsewhere(r)
+}
+
+// expectsOwner reports whether a request has to wait because its tenant is on the way to a new
+// owner. The caller holds the lock.
+func (s *Tenants[T]) expectsOwner(ctx context.Context, q *Query) bool {
+	t, r := s.table.Lookup(q.Tenant), s.lookup(q.Tenant)
+	switch {
+	case q.outage != nil || !s.table.AnyTakes():
+		return false
+	case t != nil && t.Owner != nil && !t.Owner.Runs():
+		return true
+	case r.Phase == lifecycle.Serving:
+		return false
+	case HoldsTurn(ctx) || ctx.Value(runKey{}) != nil: // the move may be waiting for that Open or Run
+		return false
+	case t != nil && t.Taker.Runs(), r.Attempt == lifecycle.Receive, r.Reason == lifecycle.Move, r.Reason == lifecycle.Shutdown:
+		return true
+	case r.failures > 0, t != nil && t.FailsToOpen(), r.attempt != nil && r.attempt.full:
+		return false
+	}
+	return !q.parked.IsZero() && !r.IsOpen() || r.attempt != nil && r.attempt.takesOver
+}
+
+// await waits for a change, at most until the query's deadline.
+func (s *Tenants[T]) await(ctx context.Context, q *Query, changed <-chan struct{}) error {
+	q.Slot.Release()
+	q.Slot = nil
+	q.passTurn()
+	if q.Deadline.IsZero() {
+		q.Deadline = time.Now().Add(s.Work.Patience)
+	}
+	outage, unreachable := waiting.Outage{Reason: "no replica is serving the tenant"}, ""
+	if q.outage != nil {
+		outage = *q.outage
+		unreachable = q.target
+		q.outage = nil
+	}
+	if q.expectsOwner || unreachable != "" {
+		if err := s.park(q, unreachable); err != nil {
+			return err
+		}
+	}
+	expiry := time.NewTimer(time.Until(q.Deadline))
+	defer expiry.Stop()
+	expired := false
+	select {
+	case <-changed:
+	case <-outage.Over:
+	case <-outage.Try:
+		q.chosen = true
+	case <-expiry.C:
+		expired = true
+	case <-ownRunStopped(ctx, q.Tenant):
+		return s.unavailable(q, "the tenant is closing, and waits for the Run that has made this call; use the value that Run has received", ErrMoved)
+	case <-s.Work.Life.Done():
+		return s.unavailable(q, "nothing was done", ErrClosed)
+	case <-ctx.Done():
+		return s.unavailable(q, outage.Reason, ctx.Err())
+	}
+	// Before the deadline, it is too early to say whether an unreachable owner still renews.
+	if q.expectsOwner || unreachable != "" && expired {
+		s.prolong(q, unreachable)
+	}
+	if expired && !time.Now().Before(q.Deadline) {
+		return s.unavailable(q, outage.Reason, context.DeadlineExceeded)
+	}
+	if q.leaveRoom != nil {
+		s.awaitPace(ctx, q, q.parked)
+	}
+	if err := ctx.Err(); err != nil {
+		return s.unavailable(q, outage.Reason, err)
+	}
+	return nil
+}
+
+func (s *Tenants[T]) unavailable(q *Query, reason string, cause error) error {
+	return &tenure.UnavailableError{Key: s.keys.Tenant(q.Tenant), Reason: reason, Err: cause}
+}
+
+// park puts a request into the waiting room, or refuses it. unreachable is the owner to which it
+// cannot be forwarded, or empty.
+func (s *Tenants[T]) park(q *Query, unreachable string) (err error) {
+	if s.Patient {
+		s.Lookout.Check(unreachable) // so that its results are ready at the deadline
+	}
+	if q.leaveRoom != nil {
+		return nil
+	}
+	if q.parked.IsZero() {
+		q.parked = time.Now()
+	}
+	if q.Client != nil {
+		q.Size = q.Client.Park()
+	}
+	q.leaveRoom, err = s.Room.Enter(q.Size)
+	if err != nil {
+		s.Metrics.Refused("waiting")
+		return s.unavailable(q, "nothing was done", err)
+	}
+	return nil
+}
+
+// prolong lets a parked request wait until the cluster has had no leader for Patience, unless
+// its unreachable owner has renewed its leases meanwhile.
+func (s *Tenants[T]) prolong(q *Query, unreachable string) {
+	if !s.Patient {
+		return
+	}
+	leaderSeen, renewed := s.Lookout.Check(unreachable)
+	if unreachable == "" || renewed.Before(q.referred.Add(s.limits.lateRenewal)) {
+		s.extend(q, leaderSeen.Add(s.Work.Patience))
+	}
+}
+
+// extend moves a request's deadline forward, but not beyond the longest possible move, nor so far
+// that a stopping replica could no longer respond.
+func (s *Tenants[T]) extend(q *Query, until time.Time) {
+	left := min(time.Until(until), s.drainLeft()-s.limits.refusalTime, s.MoveTime+runStopTime+s.OpenTimeout-time.Since(q.parked))
+	if s.Patient && left > time.Until(q.Deadline) {
+		q.Deadline = time.Now().Add(left)
+	}
+}
+
+// awaitPace makes a request that is part of a backlog wait for its turn. A brief move leaves no backlog.
+func (s *Tenants[T]) awaitPace(ctx context.Context, q *Query, waitsSince time.Time) {
+	if time.Since(waitsSince) < s.limits.longWork && !s.Room.Pacing() {
+		return
+	}
+	left, limit := time.Until(q.Deadline), s.drainLeft()-s.limits.handOver
+	if !s.Patient {
+		limit = left / 2 // the rest is for the next owner
+	}
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	q.endTurn = s.Room.AwaitTurn(ctx)
+	s.extend(q, time.Now().Add(left))
+}
+
+// Declined follows an attempt, begun at sent, that reached another replica and did not run there.
+// The time for which that replica has held the request during a move does not count against it.
+func (s *Tenants[T]) Declined(ctx context.Context, q *Query, sent time.Time) {
+	q.passTurn()
+	if time.Since(sent) < s.limits.moment || !s.Moves(q.Tenant) {
+		return
+	}
+	if q.parked.IsZero() {
+		q.parked = sent
+	}
+	s.extend(q, q.Deadline.Add(time.Since(sent)))
+	s.awaitPace(ctx, q, sent)
+}
+
+// NotDelivered follows an attempt that did not reach the other replica. It returns an error if
+// the request cannot wait for that replica or its successor.
+func (s *Tenants[T]) NotDelivered(q *Query) error {
+	q.passTurn()
+	err := s.park(q, q.target)
+	if err == nil && time.Until(q.Deadline) <= 0 {
+		s.prolong(q, q.target)
+	}
+	return err
+}
+
+// Moves reports whether a tenant is changing its owner, or has just done so.
+func (s *Tenants[T]) Moves(name string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	t := s.table.Lookup(name)
+	if t == nil {
+		return false
+	}
+	return t.Taker.Runs() || t.Owner != nil && t.Deserted() || time.Since(t.Since) < s.Work.Patience && !t.FailsToOpen()
+}
