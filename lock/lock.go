@@ -30,16 +30,20 @@ import (
 
 	"example.com/tenure"
 	"example.com/tenure/holder"
+	"example.com/tenure/internal/lockuse"
 )
 
 // ErrUnlocked is the cause of a lock's context after unlock.
 var ErrUnlocked = errors.New("unlocked")
 
 // Locks acquires locks for one process. Its methods are safe for concurrent use.
-type Locks struct{ holder *holder.Holder }
+type Locks struct {
+	holder *holder.Holder
+	use    *lockuse.Tracker // nil unless a replica waits for its locks
+}
 
 // New returns locks that h holds. The caller closes h, which releases them.
-func New(h *holder.Holder) *Locks { return &Locks{h} }
+func New(h *holder.Holder) *Locks { return &Locks{h, lockuse.Of(h)} }
 
 // An Option changes how a key is locked.
 type Option func(*options)
@@ -61,18 +65,18 @@ func AtLeast(d time.Duration) Option { return func(o *options) { o.atLeast = d }
 // unlock passes the key to the next waiter, and blocks for up to one TTL until the cluster
 // responds. Call it even if the context is cancelled. It can be called more than once.
 func (l *Locks) Lock(ctx context.Context, key string, options ...Option) (locked context.Context, unlock func(), err error) {
-	return lock(ctx, l.holder.AcquireWait, key, options)
+	return l.lock(ctx, l.holder.AcquireWait, key, options)
 }
 
 // TryLock is like [Locks.Lock], but does not wait. If the key is held or has waiters,
 // the error is a [*tenure.HeldError].
 func (l *Locks) TryLock(ctx context.Context, key string, options ...Option) (locked context.Context, unlock func(), err error) {
-	return lock(ctx, l.holder.Acquire, key, options)
+	return l.lock(ctx, l.holder.Acquire, key, options)
 }
 
 type acquire func(ctx context.Context, key string, options ...holder.Option) (*holder.Lease, error)
 
-func lock(ctx context.Context, acquire acquire, key string, with []Option) (context.Context, func(), error) {
+func (l *Locks) lock(ctx context.Context, acquire acquire, key string, with []Option) (context.Context, func(), error) {
 	var o options
 	for _, option := range with {
 		option(&o)
@@ -84,8 +88,15 @@ func lock(ctx context.Context, acquire acquire, key string, with []Option) (cont
 	since := time.Now()
 	held := lease.Context()
 	locked, cancel := lease.WithContext(ctx)
+	endUse, ok := l.use.Begin(ctx, cancel)
+	if !ok {
+		cancel(holder.ErrClosed)
+		release(lease)
+		return nil, nil, &tenure.UnavailableError{Key: key, Reason: "the replica is shutting down", Err: holder.ErrClosed}
+	}
 	locked = context.WithValue(locked, lockKey{}, &holding{lease, cancel})
 	stop := context.AfterFunc(held, func() {
+		defer endUse()
 		cancel(context.Cause(held))
 		release(lease) // nobody works under it any more, so it must not be resumed
 	})
@@ -95,6 +106,7 @@ func lock(ctx context.Context, acquire acquire, key string, with []Option) (cont
 		if !stop() {
 			return // it was lost
 		}
+		defer endUse()
 		if left > 0 {
 			time.AfterFunc(left, func() { release(lease) })
 			return
@@ -143,7 +155,7 @@ const quotaRetry = time.Second
 // It retries while the cluster is at its key quota.
 func (l *Locks) Campaign(ctx context.Context, key string, lead func(ctx context.Context) error) error {
 	for {
-		leading, resign, err := l.Lock(ctx, key)
+		leading, resign, err := l.Lock(lockuse.WithLeadership(ctx), key)
 		if errors.Is(err, tenure.ErrLost) {
 			continue // the grant came too late to be of use
 		}

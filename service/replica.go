@@ -332,7 +332,7 @@ func (r *Replica) closeAll() error {
 	if r.fleet != nil {
 		errs = append(errs, r.closeFleet())
 	}
-	errs = append(errs, r.tasks.stop(time.Now().Add(taskWait)))
+	errs = append(errs, r.tasks.stop(time.Now().Add(taskWait), func() {}))
 	if r.admin != nil {
 		errs = append(errs, r.admin.Close())
 	}

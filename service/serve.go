@@ -26,9 +26,9 @@ const (
 	closeShare = 6
 	// quietPeriod is how long no replica must have drained before a voter's node stops.
 	quietPeriod = time.Second
-	// redirectTime is the end of the wait for running requests, in which forwarded long polls
-	// are redirected.
-	redirectTime = 2 * time.Second
+	// lastCallTime is the end of the wait for running requests, in which forwarded long polls
+	// and streams are closed.
+	lastCallTime = 2 * time.Second
 )
 
 // Serve serves handler until ctx is cancelled or the replica fails. It then becomes
@@ -79,7 +79,8 @@ func (r *Replica) Serve(ctx context.Context, handler http.Handler) error {
 		r.log.Info("shutting down")
 	}
 
-	defer time.AfterFunc(r.options.drainTimeout()-redirectTime, lastCall).Stop()
+	limit := r.options.drainTimeout()
+	defer time.AfterFunc(limit-min(lastCallTime, limit/2), lastCall).Stop()
 	done := make(chan error, 1)
 	go func() { done <- r.shutDown(server, cause) }()
 	select {
@@ -111,7 +112,7 @@ func (r *Replica) closeWhenUnready(next http.Handler) http.Handler {
 	})
 }
 
-// announceLastCall returns a function that makes the server redirect the reads that it still forwards.
+// announceLastCall returns a function that makes the server close the reads and streams that it still forwards.
 func announceLastCall(server *http.Server) context.CancelFunc {
 	lastCall, announce := context.WithCancel(context.Background())
 	own := server.BaseContext
@@ -160,7 +161,7 @@ func (r *Replica) shutDown(server *http.Server, cause error) error {
 			r.awaitUpgrades(ctx)
 		}
 		deadline, _ := ctx.Deadline()
-		_ = r.tasks.stop(deadline) // close reports its error
+		_ = r.tasks.stop(deadline, func() { r.awaitUnlocks(deadline) }) // close reports its error
 	}
 	r.tasks.cancel()
 	_ = server.Close() // its only error is from the listener

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"example.com/tenure/holder"
+	"example.com/tenure/internal/lockuse"
 	"example.com/tenure/lock"
 )
 
@@ -60,8 +61,8 @@ func (r *Replica) Go(run func(ctx context.Context) error) {
 // Locks returns locks and elections with the replica's ID, logger and Options.TTL. With
 // AutoRecover, they stop as its tenants do. Their metrics have the label holder="locks".
 //
-// Use them inside [Replica.Go]. The replica releases them when those functions have returned,
-// and before its node stops.
+// Once the functions of [Replica.Go] have returned, a shutdown grants no more locks, and cancels
+// each leadership. It waits within ShutdownTimeout until every lock is unlocked, and then releases the rest.
 func (r *Replica) Locks() *lock.Locks {
 	r.tasks.created.Do(func() {
 		cfg := r.choreHolder()
@@ -70,15 +71,17 @@ func (r *Replica) Locks() *lock.Locks {
 		if err != nil {
 			panic(err) // Start has validated the ID and the TTL
 		}
+		lockuse.Track(h)
 		r.tasks.holder.Store(h)
 	})
 	return lock.New(r.tasks.holder.Load())
 }
 
-// stop cancels the tasks, waits for them until the deadline, and releases the locks. Later
-// calls return the result of the first.
-func (t *tasks) stop(deadline time.Time) error {
+// stop cancels the tasks, waits for them until the deadline, calls awaitUnlocks, and releases the
+// locks. Later calls return the result of the first.
+func (t *tasks) stop(deadline time.Time, awaitUnlocks func()) error {
 	t.stopped.Do(func() {
+		defer func() { lockuse.Forget(t.holder.Load()) }()
 		t.cancel()
 		returned, done := context.WithCancel(context.Background())
 		go func() {
@@ -87,12 +90,22 @@ func (t *tasks) stop(deadline time.Time) error {
 		}()
 		select {
 		case <-returned.Done():
+			awaitUnlocks()
 			t.err = t.releaseLocks()
 		case <-time.After(max(time.Until(deadline), lastWait)):
 			t.err = errTaskRuns // a release would let the next leader start during a batch
 		}
 	})
 	return t.err
+}
+
+// awaitUnlocks waits for work that holds a lock outside [Replica.Go], until shortly before the deadline.
+func (r *Replica) awaitUnlocks(deadline time.Time) {
+	ctx, cancel := context.WithTimeout(context.Background(), max(time.Until(deadline)-quietPeriod, lastWait))
+	defer cancel()
+	if use := lockuse.Of(r.tasks.holder.Load()); use != nil && !use.Stop(ctx) {
+		r.log.Warn("releasing a lock that is still in use, so its work can overlap with that of the next holder; unlock it sooner, or raise --shutdown-timeout")
+	}
 }
 
 func (t *tasks) releaseLocks() error {

@@ -16,7 +16,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"example.com/tenure/fleet"
+	"example.com/tenure/holder"
 	"example.com/tenure/internal/freeport"
+	"example.com/tenure/lock"
 	"example.com/tenure/metrics"
 	"example.com/tenure/node"
 )
@@ -51,8 +53,9 @@ func TestLocksAreReleasedOnlyAfterTheTasks(t *testing.T) {
 			voter, _ := s.join("r1", 0)
 			s.serve(voter)
 			r, _ := s.join("r2", map[bool]time.Duration{true: 3 * time.Second}[hangs])
-			_, _, err := r.Locks().Lock(t.Context(), "job")
+			_, unlock, err := r.Locks().Lock(t.Context(), "job", lock.AtLeast(time.Hour))
 			must(t, err)
+			unlock()
 			r.Go(func(ctx context.Context) error {
 				<-ctx.Done()
 				if hangs {
@@ -73,6 +76,29 @@ func TestLocksAreReleasedOnlyAfterTheTasks(t *testing.T) {
 	}
 }
 
+func TestShutdownWaitsForLocksInUse(t *testing.T) {
+	r, _ := newSite(t, 1).join("r1", 0)
+	job, unlock, err := r.Locks().Lock(t.Context(), "job")
+	must(t, err)
+	stopped, stop := context.WithCancel(t.Context())
+	served := make(chan error, 1)
+	go func() { served <- r.Serve(stopped, http.NotFoundHandler()) }()
+	err = r.Locks().Campaign(t.Context(), "leader", func(ctx context.Context) error {
+		stop()
+		<-ctx.Done()
+		return nil
+	})
+	if !errors.Is(err, holder.ErrClosed) {
+		t.Errorf("Campaign returned %v", err)
+	}
+	time.Sleep(100 * time.Millisecond)
+	if _, err := lock.Held(job); err != nil || job.Err() != nil {
+		t.Errorf("the shutdown has taken the lock of a running job: %v", err)
+	}
+	unlock()
+	must(t, <-served)
+}
+
 func TestLocksHaveMetrics(t *testing.T) {
 	r, _ := newSite(t, 1).join("r1", 0)
 	_, _, err := r.Locks().Lock(t.Context(), "job")
@@ -88,7 +114,7 @@ func TestLocksHaveMetrics(t *testing.T) {
 	must(t, err)
 }
 
-func TestShutdownRedirectsAForwardedLongPoll(t *testing.T) {
+func TestShutdownClosesAForwardedLongPoll(t *testing.T) {
 	s := newSite(t, 1)
 	polling := make(chan struct{})
 	serve := func(ctx context.Context, r *Replica, f *fleet.Fleet[string]) error {
@@ -101,7 +127,7 @@ func TestShutdownRedirectsAForwardedLongPoll(t *testing.T) {
 	owner, f := s.join("r1", 0)
 	must(t, f.Do(t.Context(), "ann", func(context.Context, string) error { return nil }))
 	go serve(t.Context(), owner, f)
-	entry, g := s.join("r2", 12*time.Second)
+	entry, g := s.join("r2", 6*time.Second)
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
 	served := make(chan error, 1)
@@ -111,11 +137,8 @@ func TestShutdownRedirectsAForwardedLongPoll(t *testing.T) {
 		stop()
 	}()
 	request, _ := http.NewRequest("GET", "http://"+entry.Options().HTTP+"/poll?since=1", nil)
-	response, err := http.DefaultTransport.RoundTrip(request)
-	must(t, err)
-	defer response.Body.Close()
-	if body, _ := io.ReadAll(response.Body); response.StatusCode != http.StatusTemporaryRedirect {
-		t.Errorf("got %d %s", response.StatusCode, body)
+	if response, err := http.DefaultTransport.RoundTrip(request); !errors.Is(err, io.EOF) {
+		t.Errorf("got %v and %v, want a closed connection", response, err)
 	}
 	must(t, <-served)
 }
@@ -152,5 +175,28 @@ func TestErrorsNameFields(t *testing.T) {
 		if _, ok := reflect.TypeFor[Options]().FieldByName(name); !ok {
 			t.Errorf("--%s names the unknown field %s", flag, path)
 		}
+	}
+}
+
+func TestServiceWithoutTenantsUsesLocks(t *testing.T) {
+	s := newSite(t, 1)
+	r, err := Start(t.Context(), "jobs", &Options{ID: "r1", Peers: s.peers, HTTP: freeport.For(t), Data: s.dir, NoStore: true, Logger: hclog.NewNullLogger()})
+	must(t, err)
+	defer r.Close()
+	_, err = Join(t.Context(), r, fleet.Config[struct{}]{})
+	must(t, err)
+	ctx, stop := context.WithTimeout(t.Context(), time.Minute)
+	defer stop()
+	r.Go(func(context.Context) error {
+		return r.Locks().Campaign(ctx, "job", func(ctx context.Context) error {
+			defer stop()
+			for r.Ready() != nil && sleep(ctx, 10*time.Millisecond) {
+			}
+			return nil
+		})
+	})
+	must(t, r.Serve(ctx, http.NotFoundHandler()))
+	if ctx.Err() != context.Canceled {
+		t.Error("the replica has not become a ready leader")
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/go-co-op/gocron/v2"
 
 	"example.com/tenure"
+	"example.com/tenure/internal/lockuse"
 	"example.com/tenure/lock"
 )
 
@@ -104,7 +105,7 @@ func (e *Elector) campaign(ctx context.Context, locks *lock.Locks, key string, m
 		<-leading.Done()
 		return leading.Err()
 	}
-	switch leading, resign, err := locks.TryLock(ctx, key); {
+	switch leading, resign, err := locks.TryLock(lockuse.WithLeadership(ctx), key); {
 	case err == nil:
 		_ = lead(leading) // returns when the leadership is over
 		resign()
