@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"sync/atomic"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -15,6 +16,8 @@ import (
 
 	"example.com/tenure"
 	"example.com/tenure/fleet"
+	"example.com/tenure/internal/fleet/local"
+	"example.com/tenure/internal/fleet/task"
 )
 
 // An attempt is one RPC to another replica.
@@ -77,9 +80,15 @@ func (c *call) forwardUnary(to fleet.Hop, request, reply proto.Message) (fleet.O
 	})
 }
 
-func (c *call) forwardStream(drained context.Context, to fleet.Hop, client grpc.ServerStream, in *inbox) (fleet.Outcome, error) {
+func (c *call) forwardStream(drained context.Context, finite bool, to fleet.Hop, client grpc.ServerStream, in *inbox) (fleet.Outcome, error) {
 	return c.attempt(to, func(a *attempt) (fleet.Outcome, error) {
-		defer context.AfterFunc(drained, a.cancel)() // an endless stream would block GracefulStop
+		due := time.Now().Add(local.FinishTime)
+		defer context.AfterFunc(drained, func() { // an endless stream would block GracefulStop
+			if finite {
+				task.Sleep(a.hopCtx, time.Until(due))
+			}
+			a.cancel()
+		})()
 		owner, err := a.conn.NewStream(a.hopCtx, &grpc.StreamDesc{ClientStreams: true, ServerStreams: true}, c.method)
 		if err != nil {
 			return a.outcome(nil, err)

@@ -106,6 +106,7 @@ func (r *Router[T]) Unary(ctx context.Context, req any, info *grpc.UnaryServerIn
 	deletes := info.FullMethod == r.cfg.DeleteMethod
 	err = r.route(c, fleet.Call[T]{
 		Delete: deletes,
+		Size:   proto.Size(message),
 		Serve: func(ctx context.Context, t T, _ *holder.Lease) (err error) {
 			response, err = handler(context.WithValue(ctx, r, &t), req)
 			return c.handled(err)
@@ -141,16 +142,22 @@ func (r *Router[T]) Stream(srv any, ss grpc.ServerStream, info *grpc.StreamServe
 	if err != nil {
 		return err
 	}
+	_, hasDeadline := c.ctx.Deadline()
+	finite := hasDeadline || !info.IsServerStream // any other stream may be a subscription
 	return r.route(c, fleet.Call[T]{
 		Serve: func(ctx context.Context, t T, _ *holder.Lease) error {
 			in.stopKeeping()
 			gate := local.GateOf(ctx)
-			defer time.AfterFunc(longLived, gate.MarkStream).Stop()
-			gated := &gatedStream{ServerStream: ss, ctx: context.WithValue(ctx, r, &t), gate: gate, streams: info.IsServerStream, in: in}
+			markStream := gate.MarkStream
+			if finite {
+				markStream = gate.MarkFiniteStream
+			}
+			defer time.AfterFunc(longLived, markStream).Stop()
+			gated := &gatedStream{ServerStream: ss, ctx: context.WithValue(ctx, r, &t), gate: gate, markStream: markStream, streams: info.IsServerStream, in: in}
 			return c.handled(gated.result(handler(srv, gated)))
 		},
 		Forward: func(_ context.Context, to fleet.Hop) (fleet.Outcome, error) {
-			return c.forwardStream(r.fleet.Drained(), to, ss, in)
+			return c.forwardStream(r.fleet.Drained(), finite, to, ss, in)
 		},
 	})
 }

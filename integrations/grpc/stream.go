@@ -24,11 +24,12 @@ const longLived = 5 * time.Second
 // stalls cannot block the handler once its context is cancelled.
 type gatedStream struct {
 	grpc.ServerStream
-	ctx     context.Context
-	gate    local.Gate
-	streams bool // the response has any number of messages
-	in      *inbox
-	dropped atomic.Pointer[error] // why a message was not sent
+	ctx        context.Context
+	gate       local.Gate
+	markStream func()
+	streams    bool // the response has any number of messages
+	in         *inbox
+	dropped    atomic.Pointer[error] // why a message was not sent
 }
 
 func (s *gatedStream) Context() context.Context { return s.ctx }
@@ -47,7 +48,7 @@ func (s *gatedStream) SendMsg(v any) error {
 		return *dropped
 	}
 	if s.streams {
-		s.gate.MarkStream()
+		s.markStream()
 	}
 	err := s.gate.AssertHeld()
 	if err == nil {
