@@ -65,10 +65,10 @@ func (r reminders) compare(t *testing.T, tenant, path string) {
 	}
 }
 
-// join starts the release's node and a fleet on it, some days after the recordings. It must
+// join starts the release's node and a fleet on it, some years after the recordings. It must
 // be called in virtual time.
 func (r reminders) join(t *testing.T, cache string, config fleet.Config[*sqlitedb.DB]) *fleet.Fleet[*sqlitedb.DB] {
-	time.Sleep(time.Until(time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)))
+	time.Sleep(time.Until(time.Date(2040, 1, 1, 0, 0, 0, 0, time.UTC)))
 	const addr = "127.0.0.1:17619"
 	n, err := node.Open(t.Context(), node.Config{
 		ID: "r1", Listen: addr, Peers: []node.Peer{{ID: "r1", Addr: addr}},
