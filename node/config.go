@@ -93,7 +93,8 @@ type Config struct {
 	// MaxKeys is the number of records at which this node, as leader, refuses new
 	// keys with [tenure.ErrQuota]. 0 derives the quota from the process's memory
 	// limit, and -1 disables it. In an upgraded cluster the derived quota applies
-	// only after finalizing.
+	// only after finalizing. If GOGC is off or above 100, and no GOMEMLIMIT is below
+	// the memory limit, 0 also sets the runtime's soft limit to 90% of the memory limit.
 	MaxKeys int
 
 	// HistoryBytes limits the ownership history that the node keeps in Dir. Zero is
