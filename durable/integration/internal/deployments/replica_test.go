@@ -39,7 +39,7 @@ func openS3(_ context.Context, url string) (durable.Backend, func() error, error
 	credentials := aws.CredentialsProviderFunc(func(context.Context) (aws.Credentials, error) {
 		return aws.Credentials{AccessKeyID: os.Getenv("S3_ACCESS_KEY"), SecretAccessKey: os.Getenv("S3_SECRET_KEY")}, nil
 	})
-	client := s3.New(s3.Options{Region: "us-east-1", BaseEndpoint: aws.String(os.Getenv("DURABLE_S3")), UsePathStyle: true, Credentials: credentials})
+	client := s3.New(s3.Options{Region: "us-east-1", BaseEndpoint: aws.String(os.Getenv("DURABLE_S3")), UsePathStyle: true, Credentials: credentials}, recordRequests)
 	return s3store.New(client, "durable", strings.TrimPrefix(url, "s3://")), nil, nil
 }
 

@@ -301,6 +301,8 @@ func TestShortOutageClosesNoGate(t *testing.T) {
 
 func TestLongOutageWithManyTenants(t *testing.T) {
 	const tenants = 1000
+	// Reopening and reading a tenant takes seven requests. The eighth allows for retries.
+	const maxRequests = 8 * tenants
 	for name, flags := range map[string][]string{"on-demand": {"--idle", "1h"}, "listed": {"--listed", fmt.Sprint(tenants)}} {
 		t.Run(name, func(t *testing.T) {
 			eachRun(t, func(t *testing.T, store string) {
@@ -316,11 +318,21 @@ func TestLongOutageWithManyTenants(t *testing.T) {
 				}
 				// The fleets of all runs share the host's cores, so each gets them for its own return.
 				returning.Lock()
+				before := s.s3Requests(manyTenants(tenants))
 				s.announce(faults{})
-				took := s.serveAll(tenants, time.Minute)
+				took := s.serveAll(tenants, 3*time.Minute)
 				returning.Unlock()
 				s.Logf("all tenants were served after %v", took)
-				if status := s.fleetStatus(); took > 10*time.Second || strings.Contains(status, "quarantin") {
+				// On S3, the time depends on the host's speed, because the client and the server saturate its cores.
+				if store == "s3" {
+					requests := s.s3Requests(manyTenants(tenants)) - before
+					s.Logf("they needed %d requests", requests)
+					if requests < tenants || requests > maxRequests {
+						s.Errorf("%d requests to S3, want %d to %d", requests, tenants, maxRequests)
+					}
+				}
+				late := store != "s3" && took > 10*time.Second
+				if status := s.fleetStatus(); late || strings.Contains(status, "quarantin") {
 					s.Errorf("after %v, the status is:\n%s", took, status)
 				}
 				s.kept(cluster)
