@@ -7,7 +7,7 @@ replace example.com/tenure => ../..
 require (
 	example.com/tenure v0.9.0
 	github.com/hashicorp/go-hclog v1.6.3
-	google.golang.org/grpc v1.83.2
+	google.golang.org/grpc v1.84.1
 	google.golang.org/protobuf v1.36.12
 )
 
@@ -27,6 +27,6 @@ require (
 	golang.org/x/net v0.58.0 // indirect
 	golang.org/x/sys v0.47.0 // indirect
 	golang.org/x/text v0.41.0 // indirect
-	google.golang.org/genproto/googleapis/rpc v0.0.0-20260526163538-3dc84a4a5aaa // indirect
+	google.golang.org/genproto/googleapis/rpc v0.0.0-20260706201446-f0a921348800 // indirect
 	sigs.k8s.io/json v0.0.0-20260909141634-11ed52e25bc5 // indirect
 )
