@@ -2,6 +2,7 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type SQLite from "better-sqlite3";
+import { Caches } from "./caches.js";
 import { openFile } from "./driver.js";
 import { InvalidError } from "./errors.js";
 import { checkScripts, migrate, type Schema } from "./schema.js";
@@ -62,6 +63,8 @@ function warnOfMergedColumns(statement: SQLite.Statement): SQLite.Statement {
   return statement;
 }
 
+const caches = new Caches(process.constrainedMemory());
+
 /** A Database runs synchronous transactions, so no other work of the process can interleave with one. */
 export class Database {
   readonly #db: SQLite.Database;
@@ -94,6 +97,7 @@ export class Database {
   }
 
   transact<T>(mode: "read" | "write", work: (tx: Transaction) => T): T {
+    caches.use(this);
     let ended = false;
     const check = () => {
       // SQLite itself ends a transaction after some errors, and would then commit each statement.

@@ -7,6 +7,7 @@ import { drizzle } from "drizzle-orm/better-sqlite3";
 import { integer, sqliteTable, text } from "drizzle-orm/sqlite-core";
 import * as vec from "sqlite-vec";
 import { test } from "tenure-sdk/testing";
+import { Caches } from "../src/caches.js";
 import { Base, itemTable, start, stored } from "./virtual.js";
 
 const user = sqliteTable("user", { id: integer().primaryKey(), name: text() });
@@ -152,4 +153,23 @@ it("takes other line endings and final white space for no edit", async (t) => {
     for (const script of [first, ...scripts]) await open(tenant, script);
   }
   await assert.rejects(open(0, "SELECT 1"), /migration 1 differs/);
+});
+
+it("frees the least recently used caches only near the memory limit", () => {
+  for (const [limit, want] of [
+    [0, []],
+    [2 ** 40, []],
+    [process.memoryUsage.rss(), [1, 2]],
+  ] as const) {
+    const trimmed: number[] = [];
+    const databases = [0, 1, 2, 3, 4, 5].map((i) => ({
+      trim() {
+        trimmed.push(i);
+        throw new Error("the connection is busy");
+      },
+    }));
+    const caches = new Caches(limit);
+    for (const i of [0, 1, 2, 3, 0, 4, 5]) caches.use(databases[i]!);
+    assert.deepEqual(trimmed, want);
+  }
 });

@@ -204,7 +204,15 @@ func (r *replica) readAll(tenants, rows, clients int) {
 	})
 }
 
-// A running request cannot free its memory, and 32 of them on large tenants exhaust 256 MiB with the SDK.
+// The host trims a tenant only after its request, so the SDK must limit the caches of running requests.
+func TestConcurrentReadsOfLargeTenantsWithTheSDK(t *testing.T) {
+	const tenants, rows = 200, 2048
+	r := start(t, "sdk", t.TempDir(), *limit, freeAddrs(t))
+	r.fill(tenants, rows)
+	r.readAll(tenants, rows, 1)
+	r.readAll(tenants, rows, 32)
+}
+
 func TestStaysWithinItsMemory(t *testing.T) {
 	for name, c := range map[string]struct{ tenants, rows, mib int }{"large": {*large, 2048, 2 * *limit}, "small": {*small, 1, *limit}} {
 		t.Run(name, func(t *testing.T) {
