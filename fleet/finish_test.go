@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"example.com/tenure"
 	"example.com/tenure/fleet"
 )
 
@@ -39,6 +40,19 @@ func TestExplicitPatienceLimitsThePause(t *testing.T) {
 		go w.work(tenant, 14*time.Second, false)
 		time.AfterFunc(time.Second, func() { owner.timeDrain() })
 		expectNoFailure(others, tenant, 15*time.Second)
+	})
+}
+
+// The requests that an earlier release forwards wait only for Patience.
+func TestEarlierReleaseLimitsThePause(t *testing.T) {
+	threeReplicas(t, withDefaults, func(w *world, tenant string, owner *replica, _ []*replica) {
+		member := tenure.Ask{Key: "books/m/old/1?leaving=1&v=4", RequestID: "q", TTL: time.Minute}
+		w.must(w.store.Acquire(w.Context(), tenure.AcquireRequest{Owner: "old/1", Asks: []tenure.Ask{member}})[0].Err)
+		go w.work(tenant, 14*time.Second, false)
+		time.Sleep(time.Second)
+		if took := owner.timeDrain(); took > fleet.DefaultPatience {
+			w.Errorf("the drain took %v", took)
+		}
 	})
 }
 

@@ -59,7 +59,7 @@ func (s *Tenants[T]) queueClose(r *record[T], p *tenancy[T]) {
 		return !q.sent.IsZero() && !q.began.After(c.wanted) && !s.graceOver(c, q.began) && s.isWork(q)
 	}
 	isUrgent := func() bool { // a long request that began now might not finish in time
-		return s.Patient && !s.hasTimeToServe() && p.requests.contains(func(q *request) bool { return q.began.After(c.wanted) && s.isLongRequest(q) })
+		return s.mayPause() && !s.hasTimeToServe() && p.requests.contains(func(q *request) bool { return q.began.After(c.wanted) && s.isLongRequest(q) })
 	}
 	again := func() {
 		s.mu.Lock()
@@ -216,7 +216,7 @@ func (s *Tenants[T]) relieve(r *record[T], p *tenancy[T], held time.Duration) {
 	case max(held, time.Since(newest)) < s.limits.reliefAny: // older requests are too slow to admit more of
 		limit = admitAll
 	case r.waiters.nested == 0:
-	case held < s.limits.reliefNested, s.Patient && p.requests.contains(prolongsHold):
+	case held < s.limits.reliefNested, s.mayPause() && p.requests.contains(prolongsHold):
 		limit = admitNested
 	}
 	if p.requests.relieve(limit) {

@@ -26,11 +26,15 @@ func (s *Tenants[T]) isLongRequest(q *request) bool {
 	return time.Since(q.began) >= s.limits.longWork && q.isFinite()
 }
 
+// mayPause reports whether held requests wait for longer than Patience. Otherwise a move that
+// waited for one long request would fail many short ones.
+func (s *Tenants[T]) mayPause() bool { return s.Patient && s.table.AllAwaitMoves() }
+
 // mayFinish returns a function that reports whether a held tenant still waits for a request.
 func (s *Tenants[T]) mayFinish(r *record[T]) func(*request) bool {
 	held := time.Since(r.tenancy.closing.held)
 	inTime, oldest := held < s.limits.grace, s.limits.grace // the held requests wait only for Patience
-	if s.Patient {
+	if s.mayPause() {
 		inTime = inTime || held < FinishTime+s.limits.reliefAny+s.earlyHold(r) && s.drainLeft() > s.limits.handOver
 		oldest = FinishTime + s.Grace
 	}
@@ -45,7 +49,7 @@ func (s *Tenants[T]) mayFinish(r *record[T]) func(*request) bool {
 // unless the tenant has just finished a request that needed about FinishTime or more. Another such
 // request could otherwise begin too late.
 func (s *Tenants[T]) earlyHold(r *record[T]) time.Duration {
-	if !s.Patient {
+	if !s.mayPause() {
 		return 0
 	}
 	return min(max(r.tenancy.requests.longestFinished()*5/4-FinishTime, 0), s.Grace/2)
@@ -61,7 +65,7 @@ func (s *Tenants[T]) hasTimeToServe() bool {
 // of a drain, while a load balancer may still send requests here. A request that was held would only
 // begin after the long one, and might not end before this replica exits.
 func (s *Tenants[T]) servesLateArrivals(r *record[T]) bool {
-	early := s.Patient && s.leaving() && time.Since(s.leftAt) < s.limits.grace
+	early := s.mayPause() && s.leaving() && time.Since(s.leftAt) < s.limits.grace
 	return early && s.hasTimeToServe() && s.isPlanned(r) && r.tenancy.requests.contains(s.isLongRequest)
 }
 

@@ -62,17 +62,23 @@ const AttrProtocol = "v"
 const AttrPlaced = "placed"
 
 // Protocol is the version of the fleet protocol.
-const Protocol = "4"
+const Protocol = "5"
 
 // Legacy reports whether a member speaks version 1 of the protocol.
 func (p *Peer) Legacy() bool { return !p.Attrs.Has(AttrProtocol) }
 
 // Deletes reports whether a member speaks version 3, in which it creates and deletes tenants
 // for other replicas and for operators.
-func (p *Peer) Deletes() bool {
+func (p *Peer) Deletes() bool { return p.speaks(3) }
+
+func (p *Peer) speaks(least int) bool {
 	version, _ := strconv.Atoi(p.Attrs.Get(AttrProtocol)) // 0 if absent
-	return version >= 3
+	return version >= least
 }
+
+// AllAwaitMoves reports whether every running member speaks version 5, in which the requests that
+// it forwards wait for the whole of a move.
+func (t *Table) AllAwaitMoves() bool { return len(t.impatient) == 0 }
 
 func (p *Peer) markBack() { p.gone, p.markGone = context.WithCancel(context.Background()) }
 
@@ -175,6 +181,7 @@ func (t *Table) memberChanged(p *Peer, ran bool, now time.Time) {
 	}
 	t.reviewReach(now)
 	runs := p.Runs()
+	t.impatient = holders(t.impatient, p, runs && !p.speaks(5))
 	if p.expired || len(p.keys) == 0 && !p.Leaving { // who has left has given its answers, which may be on their way
 		if p.gone.Err() == nil && !p.Leaving && !p.since.IsZero() {
 			t.Crashed(p.Replica, now)

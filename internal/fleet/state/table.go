@@ -27,6 +27,7 @@ type Table struct {
 	tenants        register
 	cordons        map[string]uint64 // epoch by replica
 	planner        *Peer
+	impatient      []*Peer              // see AllAwaitMoves
 	orphans        map[*Tenant]struct{} // that nobody who runs holds, and are not retired
 	MembersChanged time.Time            // when a member came, went or changed last, or missed renewals
 	announced      time.Time            // when one last said that it runs, or that it doesn't
