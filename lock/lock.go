@@ -81,6 +81,9 @@ func (l *Locks) lock(ctx context.Context, acquire acquire, key string, with []Op
 	for _, option := range with {
 		option(&o)
 	}
+	if l.use.Stopping() { // holding the key even briefly would make another replica skip its job
+		return nil, nil, shuttingDown(key)
+	}
 	lease, err := acquire(ctx, key, holder.OneOff, holder.Presence)
 	if err != nil {
 		return nil, nil, err
@@ -92,7 +95,7 @@ func (l *Locks) lock(ctx context.Context, acquire acquire, key string, with []Op
 	if !ok {
 		cancel(holder.ErrClosed)
 		release(lease)
-		return nil, nil, &tenure.UnavailableError{Key: key, Reason: "the replica is shutting down", Err: holder.ErrClosed}
+		return nil, nil, shuttingDown(key)
 	}
 	locked = context.WithValue(locked, lockKey{}, &holding{lease, cancel})
 	stop := context.AfterFunc(held, func() {
@@ -113,6 +116,10 @@ func (l *Locks) lock(ctx context.Context, acquire acquire, key string, with []Op
 		}
 		release(lease)
 	}), nil
+}
+
+func shuttingDown(key string) error {
+	return &tenure.UnavailableError{Key: key, Reason: "the replica is shutting down", Err: holder.ErrClosed}
 }
 
 // release tells the store, for as long as that is of use. What it can't tell is

@@ -91,6 +91,9 @@ func TestShutdownWaitsForLocksInUse(t *testing.T) {
 	if !errors.Is(err, holder.ErrClosed) {
 		t.Errorf("Campaign returned %v", err)
 	}
+	if _, _, err := r.Locks().TryLock(t.Context(), "job"); !errors.Is(err, holder.ErrClosed) {
+		t.Errorf("a stopping replica has asked for a lock: %v", err)
+	}
 	time.Sleep(100 * time.Millisecond)
 	if _, err := lock.Held(job); err != nil || job.Err() != nil {
 		t.Errorf("the shutdown has taken the lock of a running job: %v", err)

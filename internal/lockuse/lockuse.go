@@ -46,6 +46,9 @@ func WithLeadership(ctx context.Context) context.Context {
 	return context.WithValue(ctx, leadershipKey{}, true)
 }
 
+// Stopping reports whether Stop has been called.
+func (t *Tracker) Stopping() bool { return t != nil && t.stopping.Err() != nil }
+
 // Begin counts a lock that was acquired with ctx, until end is called once. cancel cancels the
 // lock's context. After Stop, ok is false, and the caller must give the lock up.
 func (t *Tracker) Begin(ctx context.Context, cancel context.CancelCauseFunc) (end func(), ok bool) {
@@ -54,7 +57,7 @@ func (t *Tracker) Begin(ctx context.Context, cancel context.CancelCauseFunc) (en
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.stopping.Err() != nil {
+	if t.Stopping() {
 		return nil, false
 	}
 	t.inUse.Add(1)
