@@ -168,7 +168,7 @@ func (f *Fleet[T]) forwardCall(ctx context.Context, to Hop, c invocation) ([]byt
 
 	// The transport repeats a POST only if it has written nothing of it.
 	var connected atomic.Bool
-	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
+	ctx = httptrace.WithClientTrace(link.ForRequest(ctx, ctx), &httptrace.ClientTrace{
 		GetConn: func(string) { connected.Store(false) },
 		GotConn: func(httptrace.GotConnInfo) { connected.Store(true) },
 	})

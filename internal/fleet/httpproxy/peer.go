@@ -124,6 +124,9 @@ func (p *peer) handshakes() bool {
 // dial connects to the peer, and verifies its identity as far as the peer allows.
 func (p *peer) dial(ctx context.Context, _, addr string) (net.Conn, error) {
 	if p.handshakes() {
+		if a, ok := ctx.Value(attemptKey{}).(*attempt); ok {
+			ctx = link.ForRequest(ctx, a.ctx)
+		}
 		verified, err := p.proxy.Local.Connect(ctx, addr, p.advert)
 		if err != nil {
 			return nil, err

@@ -84,6 +84,7 @@ type path struct {
 	*Routes
 	endpoint
 	local  *Local
+	dials  dialQueue
 	failed atomic.Bool // a dial has failed, or a connection was closed while it waited
 
 	conns  map[*routedConn]struct{}
@@ -94,6 +95,13 @@ type path struct {
 // connect connects to a replica over the route that its path currently has.
 func (r *Routes) connect(ctx context.Context, l *Local, at endpoint) (net.Conn, error) {
 	c := r.register(l, at)
+	leave, err := c.path.dials.enter(ctx)
+	if err != nil {
+		c.waited.Store(0) // the route has not failed
+		c.unregister()
+		return nil, err
+	}
+	defer leave()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(c.usable, cancel)()
@@ -116,7 +124,7 @@ func (r *Routes) register(l *Local, at endpoint) *routedConn {
 	}
 	p := r.paths[at]
 	if p == nil {
-		p = &path{Routes: r, endpoint: at, local: l, conns: make(map[*routedConn]struct{})}
+		p = &path{Routes: r, endpoint: at, local: l, dials: make(dialQueue, maxHandshakes), conns: make(map[*routedConn]struct{})}
 		r.paths[at] = p
 		go p.watch()
 	}
