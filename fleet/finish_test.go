@@ -63,7 +63,9 @@ func TestLongRequestsOfMovingTenantsCallEachOther(t *testing.T) {
 			running.Go(func() {
 				w.must(all[0].Do(w.Context(), name, func(ctx context.Context, _ *book) error {
 					time.Sleep(10 * time.Second)
-					w.must(all[0].Do(ctx, w.names[1-i], func(context.Context, *book) error { return nil }))
+					for range 200 {
+						w.must(all[0].Do(ctx, w.names[1-i], func(ctx context.Context, _ *book) error { return finish(ctx, 10*time.Millisecond) }))
+					}
 					return finish(ctx, time.Second)
 				}))
 			})

@@ -14,6 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"example.com/tenure"
 	"example.com/tenure/fleet"
 	"example.com/tenure/holder"
 )
@@ -74,10 +75,24 @@ func TestRequestsWaitForASlowMove(t *testing.T) {
 	}
 }
 
+// A youngNode has just joined its cluster, as after the crash of a voter. It lists every lease with a whole TTL.
+type youngNode struct{ fleet.Cluster }
+
+func (n youngNode) List(ctx context.Context, l tenure.Listing) (tenure.Page, error) {
+	page, err := n.Cluster.List(ctx, l)
+	for i := range page.Views {
+		page.Views[i].Remaining = page.Views[i].TTL
+	}
+	return page, err
+}
+
 func TestRequestsWaitForASuccessor(t *testing.T) {
 	for _, ttl := range []time.Duration{holder.DefaultTTL, 30 * time.Second} {
 		for phase := range 4 {
-			threeReplicas(t, func(c *fleet.Config[*book]) { c.TTL = ttl }, func(w *world, tenant string, owner *replica, others []*replica) {
+			threeReplicas(t, func(c *fleet.Config[*book]) {
+				c.TTL = ttl
+				c.Cluster = youngNode{c.Cluster}
+			}, func(w *world, tenant string, owner *replica, others []*replica) {
 				time.Sleep(time.Duration(phase) * ttl / 10)
 				w.slowDownOpen(7 * time.Second)
 				owner.kill()
@@ -117,20 +132,26 @@ func TestNoLongerWaitWithoutASuccessor(t *testing.T) {
 	}
 }
 
+// callAround returns a call that succeeds on every replica but the dead one.
+func callAround(dead *replica, tenant string, dialTime time.Duration) fleet.Call[*book] {
+	return fleet.Call[*book]{
+		Tenant: tenant,
+		Serve:  func(context.Context, *book, *holder.Lease) error { return nil },
+		Forward: func(_ context.Context, to fleet.Hop) (fleet.Outcome, error) {
+			if to.Owner.Replica != dead.name {
+				return fleet.Done, nil
+			}
+			time.Sleep(dialTime)
+			return fleet.NotExecuted, errors.New("no connection")
+		},
+	}
+}
+
 // Each transport other than HTTP uses Route, and has errors of its own.
 func TestOtherTransportsWaitForASuccessor(t *testing.T) {
 	threeReplicas(t, withDefaults, func(w *world, tenant string, owner *replica, others []*replica) {
 		owner.kill()
-		call := fleet.Call[*book]{
-			Tenant: tenant,
-			Serve:  func(context.Context, *book, *holder.Lease) error { return nil },
-			Forward: func(_ context.Context, to fleet.Hop) (fleet.Outcome, error) {
-				if to.Owner.Replica == owner.name {
-					return fleet.NotExecuted, errors.New("connection refused")
-				}
-				return fleet.Done, nil
-			},
-		}
+		call := callAround(owner, tenant, 0)
 		var calls sync.WaitGroup
 		calls.Go(func() {
 			_, err := others[0].Route(w.Context(), call)
@@ -143,6 +164,36 @@ func TestOtherTransportsWaitForASuccessor(t *testing.T) {
 			w.Errorf("a call with a deadline of 6 s ended with %v after %v", err, time.Since(began))
 		}
 		calls.Wait()
+	})
+}
+
+func TestSlowDialDoesNotEndTheWait(t *testing.T) {
+	threeReplicas(t, withDefaults, func(w *world, tenant string, owner *replica, others []*replica) {
+		owner.kill()
+		_, err := others[0].Route(w.Context(), callAround(owner, tenant, 6*time.Second))
+		w.must(err)
+	})
+}
+
+func TestStoppingReplicaRefusesBeforeItsDeadline(t *testing.T) {
+	threeReplicas(t, func(c *fleet.Config[*book]) {
+		c.Run = func(ctx context.Context, _ *book) error {
+			<-ctx.Done()
+			time.Sleep(20 * time.Second)
+			return nil
+		}
+	}, func(w *world, tenant string, owner *replica, _ []*replica) {
+		began := time.Now()
+		go owner.drain()
+		for range 9 {
+			time.Sleep(time.Second)
+			go func() {
+				if _, text := owner.post(tenant); !strings.Contains(text, "not applied") || time.Since(began) >= 10*time.Second {
+					w.Errorf("got %q after %v of a drain of 10 s", text, time.Since(began))
+				}
+			}()
+		}
+		time.Sleep(time.Minute)
 	})
 }
 
@@ -163,7 +214,7 @@ func TestBacklogIsLimitedAndPaced(t *testing.T) {
 		var running, served, refused atomic.Int32
 		for _, r := range others {
 			r.mux.Handle("PUT /{tenant}", r.Handle(fleet.PathValue("tenant"), func(http.ResponseWriter, *http.Request, *book) error {
-				if n := running.Add(1); n > 64 {
+				if n := running.Add(1); n == 65 {
 					w.Errorf("%d requests run concurrently", n)
 				}
 				time.Sleep(10 * time.Millisecond)
@@ -172,6 +223,7 @@ func TestBacklogIsLimitedAndPaced(t *testing.T) {
 				return nil
 			}))
 		}
+		time.Sleep(time.Minute) // so that all leases of the owner are renewed, and expire, together
 		owner.kill()
 		var clients sync.WaitGroup
 		for range requests {

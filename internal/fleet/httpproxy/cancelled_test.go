@@ -1,6 +1,7 @@
 package httpproxy_test
 
 import (
+	"bytes"
 	"compress/gzip"
 	"context"
 	"fmt"
@@ -32,6 +33,7 @@ type rollout struct {
 	old, next *replica
 	oldStore  *stallingStore
 	log       logBuffer
+	syncs     atomic.Bool // Sync fails if its context is cancelled, as that of a database does
 	runs      atomic.Int32
 	drains    sync.WaitGroup
 	lease     atomic.Pointer[holder.Lease] // the newest
@@ -101,6 +103,12 @@ func (s *rollout) add(name string, cluster fleet.Cluster, serve plainHandler) *r
 		Name: "svc", Cluster: cluster, Replica: name, Addr: name + ":80", Clock: tenure.MonotonicClock(),
 		Transport: s.transport, Logger: hclog.New(&hclog.LoggerOptions{Output: &s.log}),
 		Tenants: fleet.OnDemand(fleet.Demand{Idle: time.Minute}),
+		Sync: func(_ string, ctx context.Context) error {
+			if s.syncs.Load() {
+				return ctx.Err()
+			}
+			return nil
+		},
 		Open: func(_ context.Context, _ string, lease *holder.Lease) (string, error) {
 			s.lease.Store(lease)
 			return name, nil
@@ -119,6 +127,9 @@ func (s *rollout) add(name string, cluster fleet.Cluster, serve plainHandler) *r
 			ctx, cancel := context.WithTimeout(r.Context(), time.Second)
 			defer cancel()
 			r = r.WithContext(ctx)
+		}
+		if r.URL.Query().Has("buffer") {
+			r.Body = io.NopCloser(bytes.NewReader(must(io.ReadAll(r.Body))))
 		}
 		handler.ServeHTTP(w, r)
 	})

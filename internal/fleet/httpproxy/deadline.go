@@ -46,7 +46,6 @@ func newDeadlines(w http.ResponseWriter, r *http.Request) *deadlines {
 func (x *Exchange) suspendTimeouts() {
 	if x.deadlines == nil {
 		x.deadlines = newDeadlines(x.w, x.r)
-		_, x.deadlines.read.done = x.r.Body.(*prefetched)
 	}
 	x.deadlines.read.begin()
 	x.deadlines.write.begin()

@@ -3,6 +3,7 @@ package httpproxy
 import (
 	"bytes"
 	"io"
+	"reflect"
 )
 
 // maxPrefetch limits the memory of a request that waits in a queue.
@@ -13,6 +14,9 @@ const maxPrefetch = 16 << 10
 func (x *Exchange) Park() int {
 	x.Prefetch()
 	x.suspendTimeouts()
+	if x.mayHaveReadBody() {
+		x.deadlines.read.update(func() { x.deadlines.read.done = true })
+	}
 	size := max(int(min(x.r.ContentLength, mostKept)), len(x.recorder.kept))
 	if x.body != nil {
 		size = max(size, x.body.size())
@@ -23,6 +27,12 @@ func (x *Exchange) Park() int {
 		}
 	}
 	return size + len(x.r.RequestURI)
+}
+
+// mayHaveReadBody reports whether the server's body may have been read to its end before the handler.
+func (x *Exchange) mayHaveReadBody() bool {
+	r := x.r
+	return !hasBody(r) || !fromServer(reflect.TypeOf(r.Body)) || len(x.recorder.kept) > 0 || len(r.PostForm) > 0 || r.MultipartForm != nil
 }
 
 // Prefetch reads a small body ahead for a request that is about to wait. An HTTP/1 server

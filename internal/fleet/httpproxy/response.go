@@ -32,8 +32,8 @@ type Gate interface {
 	Linger(awaitSocket func())
 	// Cancellation returns why the fleet has cancelled the request, or nil.
 	Cancellation() error
-	// Detach returns a context that only the fleet and the caller cancel.
-	Detach() (context.Context, context.CancelCauseFunc)
+	// Detach returns a context that only the fleet and the end of the request cancel.
+	Detach() context.Context
 	// Abandon ends the request while its handler still runs.
 	Abandon()
 }

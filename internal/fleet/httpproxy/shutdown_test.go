@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"strconv"
@@ -12,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"example.com/tenure/fleet"
 	"example.com/tenure/holder"
 )
 
@@ -182,6 +184,7 @@ func TestMoveIsLikeShutdown(t *testing.T) {
 							o.serve(w, r)
 						}
 					}, func(s *rollout) {
+						s.syncs.Store(true)
 						plain := &http.Server{Handler: o.serve, Protocols: s.old.server.Protocols}
 						go plain.Serve(must(s.network.Listen("plain:80")))
 						time.AfterFunc(signalAfter, func() { plain.Shutdown(s.Context()) })
@@ -272,6 +275,31 @@ func TestWaitUsesNoneOfTheServersTimeouts(t *testing.T) {
 	}
 }
 
+// Over HTTP/1, a read deadline that is set after the end of the body cancels the request.
+func TestWaitSetsNoDeadlineForABodyThatWasRead(t *testing.T) {
+	inRollout(t, "HTTP1", func(w http.ResponseWriter, r *http.Request, _ string) { respondsAfter(7*time.Second, 201)(w, r) }, func(s *rollout) {
+		s.next.server.ReadTimeout = 2 * time.Second
+		s.lapse()
+		s.old.server.Close()
+		for range 10 {
+			time.Sleep(time.Second)
+			s.drains.Go(func() { s.want(s.send("POST", s.next.url()+"?buffer", strings.Repeat("x", 20_000)), "201 done") })
+		}
+	})
+}
+
+func TestSlowReadIsNotRestartedLate(t *testing.T) {
+	inRollout(t, "HTTP1", func(w http.ResponseWriter, r *http.Request, _ string) { respondsAfter(14*time.Second, 200)(w, r) }, func(s *rollout) {
+		s.drains.Go(func() { s.want(s.send("GET", s.old.url(), ""), "200 done") })
+		time.AfterFunc(time.Second, s.drain)
+		time.Sleep(12 * time.Second)
+		s.want(s.send("POST", s.next.url(), ""), "200 done")
+		if s.runs.Load() != 2 {
+			s.Errorf("two requests ran %d times", s.runs.Load())
+		}
+	})
+}
+
 func TestWaitingWriteOfAClientThatHasGoneNeverRuns(t *testing.T) {
 	inRollout(t, "HTTP1", func(http.ResponseWriter, *http.Request, string) {}, func(s *rollout) {
 		go s.old.Do(s.Context(), "ann", func(context.Context, string) error { time.Sleep(14 * time.Second); return nil })
@@ -342,5 +370,32 @@ func TestNoBodyIsReadAfterTheLeaseHasLapsed(t *testing.T) {
 func TestForwardedConnectIsRefused(t *testing.T) {
 	inRollout(t, "HTTP1", nil, func(s *rollout) {
 		s.want(s.send("CONNECT", "http://next:80", ""), "501 cannot forward a CONNECT")
+	})
+}
+
+func TestBacklogOpensFewConnections(t *testing.T) {
+	inRollout(t, "HTTP1", func(w http.ResponseWriter, r *http.Request, _ string) { sleeps(time.Millisecond, "")(w, r) }, func(s *rollout) {
+		var dials atomic.Int32
+		s.transport = &http.Transport{MaxIdleConnsPerHost: 256, DialContext: func(ctx context.Context, network, addr string) (net.Conn, error) {
+			if addr == s.next.addr {
+				time.Sleep(time.Duration(dials.Add(1)) * 20 * time.Millisecond) // handshakes share the CPU
+			}
+			return s.dial(ctx, network, addr)
+		}}
+		entry := s.add("entry", s.store, nil)
+		if err := fleet.Cordon(s.Context(), s.store, "svc", "entry"); err != nil {
+			s.Fatal(err)
+		}
+		time.Sleep(time.Minute)
+		s.lapse()
+		s.old.server.Close()
+		time.Sleep(time.Second)
+		for range 300 {
+			s.drains.Go(func() { s.want(s.send("POST", entry.url(), ""), "200 ") })
+		}
+		s.drains.Wait()
+		if n := dials.Load(); n > 32 {
+			s.Errorf("300 requests have opened %d connections", n)
+		}
 	})
 }

@@ -59,7 +59,7 @@ func (s *socket) isClosed() bool {
 
 // closeWithTenant closes the connection lastWords after a cancellation, and calls abandon after twice that.
 func (s *socket) closeWithTenant(lastWords time.Duration, abandon func()) {
-	served, release := s.gate.Detach() // a timeout of middleware must not close the connection
+	served := s.gate.Detach() // a timeout of middleware must not close the connection
 	stop := context.AfterFunc(served, func() {
 		time.AfterFunc(2*lastWords, abandon)
 		if s.descriptor == nil || s.gate.CheckLease() == nil {
@@ -69,7 +69,6 @@ func (s *socket) closeWithTenant(lastWords time.Duration, abandon func()) {
 	})
 	s.end = func() {
 		stop()
-		release(nil)
 		_ = s.Close() // the handler may have closed it
 	}
 }

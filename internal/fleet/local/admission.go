@@ -52,6 +52,7 @@ type hold struct {
 	quiet   chan struct{} // closed when no request runs
 	stalls  int           // calls of relieve since a request entered or finished
 	callers []string      // routes of requests that were seen to stall
+	calls   bool          // see admitCalls
 	relief  relief
 	cutoff  time.Time // the relief applies to requests that have waited since before this
 }
@@ -71,7 +72,7 @@ const stallsBeforeAll = 4
 
 func (h *hold) admits(ctx context.Context, q *Query) bool {
 	switch {
-	case ctx.Value(inside{q.Tenant}) != nil:
+	case ctx.Value(inside{q.Tenant}) != nil, h.calls && Nested(ctx):
 		return true
 	case h.relief == admitNone || q.waiting.IsZero() || !q.waiting.Before(h.cutoff):
 		return false
@@ -230,6 +231,14 @@ func (a *admission) resume() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.held = nil
+}
+
+// admitCalls sets whether a hold admits the calls of other tenants without a wait. That costs
+// nothing while the hold waits for a long request, and the callers may be finishing for a move too.
+func (a *admission) admitCalls(admit bool) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.held.calls = admit
 }
 
 // relieve checks a hold for progress, and applies at most the given relief if

@@ -165,6 +165,7 @@ func (s *Tenants[T]) awaitRequests(r *record[T], p *tenancy[T], quiet <-chan str
 		newest, busy := p.requests.activity()
 		changed, overdue := s.nextChange(r.name), busy && (s.graceOver(p.closing, newest) || s.graceOver(p.closing, began))
 		mayFinish := s.mayFinish(r)
+		p.planned.Store(s.isPlanned(r))
 		s.mu.Unlock()
 		if overdue && !p.requests.contains(mayFinish) && !(inGrace && p.requests.contains(s.isLongWork)) {
 			s.cancelRequests(r, p, quiet)
@@ -209,17 +210,21 @@ func (s *Tenants[T]) relieve(r *record[T], p *tenancy[T], held time.Duration) {
 	defer s.mu.Unlock()
 	newest, _ := p.requests.activity()
 	mayFinish := s.mayFinish(r)
-	prolongsHold := func(q *request) bool { return q.began.Sub(p.closing.held) < s.limits.reliefAny && mayFinish(q) }
+	prolongsHold := func(q *request) bool {
+		return q.began.Sub(p.closing.held) < s.limits.reliefAny && s.isLongRequest(q) && mayFinish(q)
+	}
+	servesCalls := s.mayPause() && p.requests.contains(prolongsHold)
+	p.requests.admitCalls(servesCalls)
 	limit := admitNone
 	switch {
 	case r.Reason == lifecycle.Broken || r.Reason == lifecycle.Delete || p.ctx.Err() != nil:
 	case max(held, time.Since(newest)) < s.limits.reliefAny: // older requests are too slow to admit more of
 		limit = admitAll
 	case r.waiters.nested == 0:
-	case held < s.limits.reliefNested, s.mayPause() && p.requests.contains(prolongsHold):
+	case held < s.limits.reliefNested:
 		limit = admitNested
 	}
-	if p.requests.relieve(limit) {
+	if p.requests.relieve(limit) || servesCalls && r.waiters.nested > 0 {
 		s.notify(r)
 	}
 }

@@ -83,14 +83,6 @@ type detachedContext struct {
 
 func (c *detachedContext) Value(key any) any { return c.values.Value(key) }
 
-// lasting returns a context that is not cancelled while the request's socket outlives its handler.
-func (c *requestContext) lasting() context.Context {
-	if detached := c.detached.Load(); detached != nil {
-		return detached
-	}
-	return c
-}
-
 // Wait implements ctxwait.Waiter. It watches each cause of a cancellation, and needs no binding.
 func (c *requestContext) Wait(ready <-chan struct{}) bool {
 	c.mu.Lock()
@@ -207,6 +199,9 @@ func (c *requestContext) end() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.ended.Store(true)
+	if detached := c.detached.Load(); detached != nil {
+		detached.cancel(nil)
+	}
 	c.wakeWaitersLocked()
 	if c.isBound.Load() {
 		c.cancel(nil)

@@ -38,7 +38,9 @@ func (s *Tenants[T]) mayFinish(r *record[T]) func(*request) bool {
 		inTime = inTime || held < FinishTime+s.limits.reliefAny+s.earlyHold(r) && s.drainLeft() > s.limits.handOver
 		oldest = FinishTime + s.Grace
 	}
-	waits, contended := inTime && s.isPlanned(r), r.waiters.requests > 0
+	waits := inTime && s.isPlanned(r)
+	// A long poll gives way to waiting requests. Later in the hold, a slow read would lose too much work.
+	contended := r.waiters.requests > 0 && held < s.limits.grace+2*s.limits.moment
 	decided := time.Now().Add(-s.sinceDecision(r.tenancy.closing))
 	return func(q *request) bool {
 		return waits && !s.hangs(q, decided) && time.Since(q.began) < oldest && q.isFinite() && !(contended && q.mayBePoll())

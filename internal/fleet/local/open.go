@@ -45,6 +45,7 @@ type tenancy[T any] struct {
 	idle *time.Timer
 
 	slept    atomic.Bool // it closed for being idle or was evicted, and not only background work had used it
+	planned  atomic.Bool // it is held for a planned close, so its store should work
 	requests admission
 }
 

@@ -14,6 +14,7 @@ import (
 	"example.com/tenure/holder"
 	"example.com/tenure/internal/fleet/lifecycle"
 	"example.com/tenure/internal/fleet/running"
+	"example.com/tenure/internal/fleet/task"
 	"example.com/tenure/internal/tenanterr"
 )
 
@@ -129,6 +130,9 @@ func (c *Request[T]) finish() {
 	go func() {
 		defer c.Leave()
 		c.awaitSocket()
+		if err := task.Guard("Sync", func() error { return c.settle(nil) }); errors.Is(err, tenanterr.ErrBroken) {
+			c.tenants.Reopen(c.ctx.tenant, err)
+		}
 		if cause := c.ctx.closeCause(); cause != nil {
 			c.logCut(cause)
 		}
@@ -163,10 +167,10 @@ func (c *Request[T]) CheckLease() error { return c.tenancy.lease.AssertHeld() }
 
 // Detach returns a context that the fleet cancels together with the request's, but that
 // outlasts the caller's. Call it at most once, and before MarkStream.
-func (c *Request[T]) Detach() (context.Context, context.CancelCauseFunc) {
+func (c *Request[T]) Detach() context.Context {
 	ctx, cancel := c.tenancy.lease.WithContext(c.tenancy.ctx)
 	c.ctx.detached.Store(&detachedContext{ctx, cancel, &c.ctx})
-	return ctx, cancel
+	return ctx
 }
 
 // MarkSocket declares that the request is a WebSocket once it has become a stream.
@@ -201,12 +205,27 @@ func (c *Request[T]) settle(result error) error {
 		if err := c.tenancy.lease.AssertHeld(); err != nil {
 			return err // a former owner's hint could wake a deleted tenant
 		}
-		if err := a.Settle(&c.ctx); err != nil {
+		ctx, done := c.settling()
+		defer done()
+		if err := a.Settle(ctx); err != nil {
 			c.tenants.log.Log(hclog.Warn, "failed to schedule a tenant's alarm", c.ctx.tenant, err)
 			result = &tenure.UnavailableError{Key: c.tenancy.lease.Key(), MaybeApplied: true, Reason: "the alarm was not scheduled", Err: &syncError{err}}
 		}
 	}
 	return cmp.Or(c.sync(), result)
+}
+
+// settling returns the context of NextAlarm and Sync. It outlasts the handler of a socket. After a
+// close has cancelled the request, it lasts for a moment, so that finished work is still delivered.
+func (c *Request[T]) settling() (context.Context, context.CancelFunc) {
+	if c.ctx.closeCause() == ErrMoved && c.tenancy.planned.Load() {
+		ctx, cancel := context.WithTimeout(c.tenancy.lease.Context(), c.tenants.limits.longWork)
+		return &detachedContext{Context: ctx, values: &c.ctx}, cancel
+	}
+	if detached := c.ctx.detached.Load(); detached != nil {
+		return detached, func() {}
+	}
+	return &c.ctx, func() {}
 }
 
 // sync calls Sync. One failure fails the rest of the request, so that a stream cannot
@@ -217,7 +236,9 @@ func (c *Request[T]) sync() error {
 		return nil
 	}
 	if c.syncErr.Load() == nil {
-		err := s.Service.Sync(c.tenancy.value, ungated{c.ctx.lasting()})
+		ctx, done := c.settling()
+		defer done()
+		err := s.Service.Sync(c.tenancy.value, ungated{ctx})
 		if err == nil {
 			return nil
 		}

@@ -33,7 +33,7 @@ func newTiming(patience time.Duration) timing {
 		moment: patience / 50, holdCheck: max(patience/100, time.Millisecond), grace: patience * 4 / 5,
 		reliefAny: patience / 5, reliefNested: patience * 3 / 5, slowOwner: patience / 50,
 		wakeWait: patience * 4 / 5, shedWait: patience / 10,
-		handOver: patience * 3 / 5, refusalTime: patience * 3 / 10, lateRenewal: patience / 5,
+		handOver: patience * 3 / 5, refusalTime: patience * 3 / 10, lateRenewal: patience / 20,
 		longWork:   patience / 5,
 		fastClose:  patience / 5,
 		closeStall: stall{after: 2 * patience, request: 2 * patience, all: 2 * patience},

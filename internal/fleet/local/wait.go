@@ -86,7 +86,7 @@ func (s *Tenants[T]) refer(q *Query, r Referral) error {
 func (s *Tenants[T]) expectsOwner(ctx context.Context, q *Query) bool {
 	t, r := s.table.Lookup(q.Tenant), s.lookup(q.Tenant)
 	switch {
-	case q.outage != nil || !s.table.AnyTakes():
+	case q.outage != nil, !s.table.AnyTakes(), r.attempt != nil && r.attempt.full:
 		return false
 	case t != nil && t.Owner != nil && !t.Owner.Runs():
 		return true
@@ -96,7 +96,7 @@ func (s *Tenants[T]) expectsOwner(ctx context.Context, q *Query) bool {
 		return false
 	case t != nil && t.Taker.Runs(), r.Attempt == lifecycle.Receive, r.Reason == lifecycle.Move, r.Reason == lifecycle.Shutdown:
 		return true
-	case r.failures > 0, t != nil && t.FailsToOpen(), r.attempt != nil && r.attempt.full:
+	case r.failures > 0, t != nil && t.FailsToOpen():
 		return false
 	}
 	return !q.parked.IsZero() && !r.IsOpen() || r.attempt != nil && r.attempt.takesOver
@@ -120,6 +120,9 @@ func (s *Tenants[T]) await(ctx context.Context, q *Query, changed <-chan struct{
 		if err := s.park(q, unreachable); err != nil {
 			return err
 		}
+	}
+	if left := s.drainLeft(); q.leaveRoom != nil && left > 0 && left-s.limits.refusalTime < time.Until(q.Deadline) {
+		q.Deadline = time.Now().Add(max(left-s.limits.refusalTime, left/2)) // the server may close at the drain's deadline
 	}
 	expiry := time.NewTimer(time.Until(q.Deadline))
 	defer expiry.Stop()
@@ -235,7 +238,11 @@ func (s *Tenants[T]) Declined(ctx context.Context, q *Query, sent time.Time) {
 // the request cannot wait for that replica or its successor.
 func (s *Tenants[T]) NotDelivered(q *Query) error {
 	q.passTurn()
+	first := q.parked.IsZero()
 	err := s.park(q, q.target)
+	if first { // a slow dial may have used up the deadline, before the lookout has read anything
+		s.extend(q, time.Now().Add(2*s.limits.longWork))
+	}
 	if err == nil && time.Until(q.Deadline) <= 0 {
 		s.prolong(q, q.target)
 	}

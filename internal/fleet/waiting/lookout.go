@@ -31,9 +31,14 @@ type Lookout struct {
 }
 
 // A sighting is what a lookout knows of one owner.
-type sighting struct{ asked, renewed time.Time }
+type sighting struct {
+	asked   time.Time // when a request last asked
+	read    time.Time // when the last successful read was sent
+	index   uint64    // the highest grant index of the owner's member keys
+	renewed time.Time // the owner has renewed after this time
+}
 
-// Check returns when the cluster last responded, and when the owner last renewed its member key.
+// Check returns when the cluster last responded, and a time after which the owner has renewed its member key.
 // A time that is not known yet is zero. With an empty owner, only the first result has a meaning.
 func (l *Lookout) Check(owner string) (leaderSeen, renewed time.Time) {
 	l.mu.Lock()
@@ -76,10 +81,12 @@ func (l *Lookout) read(owner string, s *sighting) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.leaderSeen = time.Now()
+	// The key's remaining time would not do: a node that has just joined counts it from its own start.
 	for _, key := range page.Views {
-		renewed := sent.Add(key.Remaining - key.TTL)
-		if key.Record.Held && !key.Expired && renewed.After(s.renewed) {
-			s.renewed = renewed
+		if key.Index > s.index {
+			s.index = key.Index
+			s.renewed = s.read
 		}
 	}
+	s.read = sent
 }

@@ -21,7 +21,7 @@ const (
 	// turns is how many requests of a backlog continue concurrently, so that they reuse a few connections.
 	turns = 32
 	// turnTime is how long a slow request keeps its turn.
-	turnTime = 100 * time.Millisecond
+	turnTime = 200 * time.Millisecond
 )
 
 // ErrFull is the cause of a refusal by a [Room].
