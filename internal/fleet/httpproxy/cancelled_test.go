@@ -89,6 +89,7 @@ func inRollout(t *testing.T, proto string, serve plainHandler, test func(*rollou
 		s.old = s.own(s.add("old", s.oldStore, serve))
 		s.next = s.add("next", s.store, serve)
 		time.Sleep(time.Second)
+		synctest.Wait() // The servers have read their settings, which a test may now change.
 		test(s)
 		s.drains.Wait() // a response can end before the drain that has ended it
 	})
