@@ -26,6 +26,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"example.com/tenure"
@@ -64,6 +65,8 @@ func AtLeast(d time.Duration) Option { return func(o *options) { o.atLeast = d }
 //
 // unlock passes the key to the next waiter, and blocks for up to one TTL until the cluster
 // responds. Call it even if the context is cancelled. It can be called more than once.
+//
+// With an error, Lock returns ctx itself and an unlock that does nothing.
 func (l *Locks) Lock(ctx context.Context, key string, options ...Option) (locked context.Context, unlock func(), err error) {
 	return l.lock(ctx, l.holder.AcquireWait, key, options)
 }
@@ -82,11 +85,11 @@ func (l *Locks) lock(ctx context.Context, acquire acquire, key string, with []Op
 		option(&o)
 	}
 	if l.use.Stopping() { // holding the key even briefly would make another replica skip its job
-		return nil, nil, shuttingDown(key)
+		return ctx, func() {}, shuttingDown(key)
 	}
 	lease, err := acquire(ctx, key, holder.OneOff, holder.Presence)
 	if err != nil {
-		return nil, nil, err
+		return ctx, func() {}, err
 	}
 	since := time.Now()
 	held := lease.Context()
@@ -95,15 +98,17 @@ func (l *Locks) lock(ctx context.Context, acquire acquire, key string, with []Op
 	if !ok {
 		cancel(holder.ErrClosed)
 		release(lease)
-		return nil, nil, shuttingDown(key)
+		return ctx, func() {}, shuttingDown(key)
 	}
-	locked = context.WithValue(locked, lockKey{}, &holding{lease, cancel})
+	this := &holding{lease: lease, end: cancel, outer: holdingOf(ctx)}
+	locked = context.WithValue(locked, lockKey{}, this)
 	stop := context.AfterFunc(held, func() {
 		defer endUse()
 		cancel(context.Cause(held))
 		release(lease) // nobody works under it any more, so it must not be resumed
 	})
 	return locked, sync.OnceFunc(func() {
+		this.unlocked.Store(true)
 		cancel(ErrUnlocked)
 		left := o.atLeast - time.Since(since)
 		if !stop() {
@@ -130,25 +135,38 @@ type lockKey struct{}
 
 // A holding is what a lock's context has of the lock.
 type holding struct {
-	lease *holder.Lease
-	end   context.CancelCauseFunc // ends that context
+	lease    *holder.Lease
+	end      context.CancelCauseFunc // ends that context
+	outer    *holding                // the previous lock of that context, or nil
+	unlocked atomic.Bool
+}
+
+// holdingOf returns the innermost lock of ctx, or nil.
+func holdingOf(ctx context.Context) *holding {
+	h, _ := ctx.Value(lockKey{}).(*holding)
+	return h
 }
 
 // Held checks, without I/O, that the lock behind ctx is still held. It returns the fencing
 // token, which increases each time the key is locked. Call it after the work and before
-// you acknowledge it. With nested locks, it checks the innermost.
+// you acknowledge it. With nested locks, it also checks every outer lock that has not been
+// unlocked, and returns the token of the innermost lock.
 //
-// If the lock is lost, Held cancels its context and returns a [*tenure.FencedError].
+// If a lock is lost, Held cancels that lock's context and returns a [*tenure.FencedError].
 // If ctx does not come from a lock, the error is a [*tenure.InvalidError].
 func Held(ctx context.Context) (token uint64, err error) {
-	l, ok := ctx.Value(lockKey{}).(*holding)
-	if !ok {
+	innermost := holdingOf(ctx)
+	if innermost == nil {
 		return 0, &tenure.InvalidError{Field: "context", Value: "without a lock", Bound: "a context from Lock, TryLock or Campaign"}
 	}
-	if err = l.lease.AssertHeld(); err != nil {
-		l.end(err) // which its timer does too late after the host was suspended
+	for h := innermost; h != nil; h = h.outer {
+		err := h.lease.AssertHeld() // first, so that a concurrent unlock does not look like a loss
+		if err != nil && (h == innermost || !h.unlocked.Load()) {
+			h.end(err) // which its timer does too late after the host was suspended
+			return innermost.lease.Epoch(), err
+		}
 	}
-	return l.lease.Epoch(), err
+	return innermost.lease.Epoch(), nil
 }
 
 const quotaRetry = time.Second
@@ -189,6 +207,6 @@ func (l *Locks) Campaign(ctx context.Context, key string, lead func(ctx context.
 func serve(leading context.Context, resign func(), lead func(ctx context.Context) error) (lost bool, err error) {
 	defer resign()
 	err = lead(leading)
-	_, fenced := Held(leading)
+	fenced := holdingOf(leading).lease.AssertHeld() // another term would not bring an outer lock back
 	return fenced != nil || leading.Err() != nil, err
 }
