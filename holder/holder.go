@@ -143,8 +143,8 @@ func (h *Holder) enter(ctx context.Context) (_ context.Context, leave func()) {
 	if h.closed {
 		return ctx, nil
 	}
+	ctx, cancel := context.WithCancelCause(ctx) // a nil context must panic before Close has a call to wait for
 	h.running.Add(1)
-	ctx, cancel := context.WithCancelCause(ctx)
 	stop := context.AfterFunc(h.life, func() { cancel(ErrClosed) })
 	return ctx, func() {
 		stop()
@@ -173,6 +173,7 @@ type closing struct {
 // key whose tenure was not is free when its TTL has passed. Closing twice is one
 // closing: the second call waits for the first.
 func (h *Holder) Close(ctx context.Context) error {
+	cancelled := ctx.Done() // a nil context must panic before another Close has this call to wait for
 	leases, first := h.beginClose()
 	if first {
 		h.closing.err = h.finishClose(ctx, leases)
@@ -184,7 +185,7 @@ func (h *Holder) Close(ctx context.Context) error {
 	select {
 	case <-h.closing.done:
 		return h.closing.err
-	case <-ctx.Done():
+	case <-cancelled:
 		return fmt.Errorf("the holder of %s is still being closed by another call: %w", h.owner, ctx.Err())
 	}
 }

@@ -65,7 +65,16 @@ func (l *Lease) release(ctx context.Context, ending tenure.Ending, forget bool) 
 		return l.waitOver(ctx)
 	}
 	defer h.releases.Done()
-	err := h.tellRelease(ctx, l, quiet, until, ending, forget)
+	err := errReleasePanicked
+	defer func() { h.endRelease(l, err) }()
+	err = h.tellRelease(ctx, l, quiet, until, ending, forget)
+	return err
+}
+
+var errReleasePanicked error = &tenure.UnavailableError{MaybeApplied: true, Reason: "the call that was releasing the lease panicked"}
+
+// endRelease records the result of a release, for which other calls may be waiting.
+func (h *Holder) endRelease(l *Lease, err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if l.releaseErr = err; err != nil {
@@ -74,7 +83,6 @@ func (l *Lease) release(ctx context.Context, ending tenure.Ending, forget bool) 
 		h.endCollection(l)
 	}
 	h.finish(l, l.fenced())
-	return err
 }
 
 // beginRelease closes the gate, ends the renewals and makes the caller the one
