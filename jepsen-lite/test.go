@@ -51,6 +51,8 @@ type (
 	Terminator = fleet.Terminator
 	// A Watcher is a Fleet that notices when a replica exits, so that the run can restart it.
 	Watcher = fleet.Watcher
+	// A Server is a lock server or a store that the run starts.
+	Server = fleet.Server
 	// A ContractError means that the service did not fit the Config before any fault.
 	ContractError = fleet.ContractError
 )
@@ -120,6 +122,11 @@ type Config struct {
 	// The servers may hold locks, data or both. Scenarios hold writes on their way
 	// there, and delay or lose the responses. The name "cluster" means a lease server.
 	Relays map[string]string
+	// Servers are like Relays, but the run starts each one on its own ports and in an empty directory,
+	// and stops it at the end. The scenario "server-restart" kills and restarts them, unless Faults omits that kind.
+	Servers map[string]Server
+	// NoServerRestart turns that scenario off, as for a server that is known to forget its locks.
+	NoServerRestart bool
 	// RelayHost is the IP address on which all relays listen, default 127.0.0.1. For
 	// replicas in containers, use this machine's address on their network. The relays
 	// have no access control.
@@ -154,7 +161,7 @@ type Config struct {
 	TTL time.Duration
 	// Duration is about how long faults are injected, default 30 s. It includes the
 	// aimed scenarios, which wait for takeovers and can take longer. It excludes
-	// startup and the final recovery.
+	// startup and the final recovery. From 30 s, a run has every scenario, whatever the TTL is.
 	Duration time.Duration
 	// Available limits each aimed takeover, and the time after the last fault until
 	// every key accepts a write. The default is three TTLs plus 10 s.
@@ -209,12 +216,22 @@ func (c Config) fill() (Config, error) {
 	c.Model = cmp.Or(c.Model, ModelSet)
 	if c.Faults == nil {
 		c.Faults = FleetFaults()
+		if c.restartsServers() {
+			c.Faults = append(c.Faults, plan.ServerRestart)
+		}
 	}
 	c.Duration, c.Start = cmp.Or(c.Duration, defaultDuration), cmp.Or(c.Start, time.Minute)
 	c.Available = cmp.Or(c.Available, 3*c.TTL+10*time.Second)
 	c.Timeout = cmp.Or(c.Timeout, min(max(4*c.TTL, 2*time.Second), 30*time.Second))
 	c.Seed = cmp.Or(c.Seed, 1+rand.Uint64N(1e9)) // short enough to be typed
 	return c, c.validate()
+}
+
+func (c *Config) restartsServers() bool { return len(c.Servers) > 0 && !c.NoServerRestart }
+
+// relayNames returns the names of all servers behind relays.
+func (c *Config) relayNames() []string {
+	return append(slices.Sorted(maps.Keys(c.Relays)), slices.Sorted(maps.Keys(c.Servers))...)
 }
 
 // environment takes what the environment says of a run whose plan is drawn.
@@ -269,17 +286,23 @@ func (c *Config) validate() error {
 		if kind == plan.Command && c.FaultCommand == nil {
 			return invalid("Faults", kind, "used with --fault-command or Config.FaultCommand")
 		}
-		if kind != plan.Command && !slices.Contains(FleetFaults(), plan.FleetKind(kind)) {
+		if kind == plan.ServerRestart && !c.restartsServers() {
+			return invalid("Faults", kind, "used with --server or Config.Servers, and not be turned off")
+		}
+		if kind != plan.Command && kind != plan.ServerRestart && !slices.Contains(FleetFaults(), plan.FleetKind(kind)) {
 			return invalid("Faults", kind, "of %q", FleetFaults())
 		}
 	}
 	for name, addr := range c.Relays {
+		if c.Servers[name] != nil {
+			return invalid("Relays", name, "a name that --server or Config.Servers does not use")
+		}
 		if _, _, err := net.SplitHostPort(addr); err != nil {
 			return invalid("Relays", name+"="+addr, "NAME=HOST:PORT")
 		}
 	}
 	return (&plan.Plan{
-		Version: 2, Arena: plan.Fleet, Relays: slices.Sorted(maps.Keys(c.Relays)), Replicas: c.Replicas, Keys: len(c.Keys), Names: c.Keys, TTL: plan.Duration(c.TTL),
+		Version: 2, Arena: plan.Fleet, Relays: c.relayNames(), Replicas: c.Replicas, Keys: len(c.Keys), Names: c.Keys, TTL: plan.Duration(c.TTL),
 		Safety: plan.Duration(c.Duration), Available: plan.Duration(c.Available),
 	}).Validate()
 }
@@ -348,6 +371,7 @@ func (r *run) fitsInto(t T) error {
 	if r.cfg.Model == ModelLater {
 		needs += 2*r.cfg.Delay + 2*r.cfg.Available
 	}
+	needs = max(needs, r.estimate())
 	if left := time.Until(end); limited && left < needs {
 		return invalid("-timeout", "with "+left.Round(time.Second).String()+" left", "of go test: at least %v more for this run", (needs - left).Round(time.Second))
 	}
@@ -477,9 +501,8 @@ func (r *run) log(format string, args ...any) {
 	r.logf("%s", input.Escape(fmt.Sprintf(format, args...)))
 }
 
-// do starts the fleet, carries the plan out and judges it. Both a report and an
-// error mean that the run was judged as far as it went.
-func (r *run) do(ctx context.Context) (*report.Report, error) {
+// kinds returns the kinds of faults that the configuration asks for.
+func (r *run) kinds() []string {
 	kinds := r.cfg.Faults
 	if r.cfg.Replace && !slices.Contains(kinds, plan.Rollout) {
 		kinds = append(slices.Clip(kinds), plan.Rollout)
@@ -487,9 +510,16 @@ func (r *run) do(ctx context.Context) (*report.Report, error) {
 	if r.cfg.PowerLoss && !slices.Contains(kinds, plan.KillHolder) && !slices.Contains(kinds, plan.Kill) {
 		kinds = append(slices.Clip(kinds), plan.KillHolder)
 	}
+	return kinds
+}
+
+// do starts the fleet, carries the plan out and judges it. Both a report and an
+// error mean that the run was judged as far as it went.
+func (r *run) do(ctx context.Context) (*report.Report, error) {
+	r.log("the run will take about %v, or longer if a takeover needs more than the TTL of %v", r.estimate(), r.cfg.TTL)
 	a, err := fleet.Open(ctx, fleet.Config{
 		Adapter: r.cfg.Fleet, Replicas: r.cfg.Replicas, Ports: r.cfg.Ports, Keys: r.cfg.Keys,
-		Timeout: r.cfg.Timeout, Rate: r.cfg.Rate, Dir: r.dir, Kinds: kinds, Start: r.cfg.Start, Relays: r.cfg.Relays,
+		Timeout: r.cfg.Timeout, Rate: r.cfg.Rate, Dir: r.dir, Kinds: r.kinds(), Start: r.cfg.Start, Relays: r.cfg.Relays, Servers: r.cfg.Servers,
 		Model: r.cfg.Model, Delay: r.cfg.Delay, Once: r.cfg.Once, RelayHost: r.cfg.RelayHost, FreshKeys: r.defaultKeys, Init: r.cfg.Init, Ready: r.cfg.Ready, Logf: r.log,
 		Grace: r.cfg.Grace, Replace: r.cfg.Replace, Scale: r.cfg.Scale, Upgrade: r.cfg.Upgrade, NeedsFault: r.chosenFaults,
 		Work: r.cfg.Work, Done: r.cfg.Done, FaultCommand: r.cfg.FaultCommand, TTL: r.cfg.TTL, Available: r.cfg.Available, PowerLoss: r.cfg.PowerLoss,
@@ -530,13 +560,6 @@ func (r *run) carry(ctx context.Context, a *fleet.Arena) (begun bool, err error)
 	}
 	terms := p.Terms()
 	terms.Replay = r.replay
-	w.Tell = func(now history.Progress) {
-		changes := "" // only epochs show them
-		if now.Changes > 0 {
-			changes = fmt.Sprintf(" %d ownership changes,", now.Changes)
-		}
-		r.log("%v  %d operations,%s %d faults", now.Elapsed.Round(100*time.Millisecond), now.Operations, changes, now.Faults)
-	}
 	return true, errors.Join(a.Carry(ctx, p, w, *terms), w.Close())
 }
 
@@ -548,9 +571,14 @@ func (r *run) plan(a *fleet.Arena) *plan.Plan {
 		}
 		return &p
 	}
+	return r.draw(a.Keys(), a.Kinds(), a.Owners(), a.Lists())
+}
+
+// draw generates the plan for a fleet with these properties.
+func (r *run) draw(keys, kinds []string, owners, lists bool) *plan.Plan {
 	return plan.Draw(r.cfg.Seed, plan.Options{Safety: r.cfg.Duration, Service: &plan.Service{
-		Replicas: r.cfg.Replicas, Keys: a.Keys(), TTL: r.cfg.TTL, Available: r.cfg.Available,
-		Can: a.Kinds(), Owners: a.Owners(), Lists: a.Lists(), Worker: r.cfg.Work != nil, Aimed: true, Relays: slices.Sorted(maps.Keys(r.cfg.Relays)),
+		Replicas: r.cfg.Replicas, Keys: keys, TTL: r.cfg.TTL, Available: r.cfg.Available,
+		Can: kinds, Owners: owners, Lists: lists, Worker: r.cfg.Work != nil, Aimed: true, Relays: r.cfg.relayNames(),
 		Rollout: r.chosenFaults || r.cfg.Replace || r.cfg.Duration >= defaultDuration, Upgrade: r.cfg.Upgrade, Scale: r.cfg.Scale > 0,
 		PowerLoss: r.cfg.PowerLoss, Command: r.cfg.FaultCommand != nil,
 	}})

@@ -48,6 +48,7 @@ type environment struct {
 const gcPercent = 400
 
 func main() {
+	runIfKeeper()
 	if process.IsChild() {
 		os.Exit(process.Child())
 	}

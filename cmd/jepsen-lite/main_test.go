@@ -39,6 +39,7 @@ func TestExitCodes(t *testing.T) {
 }
 
 func TestMain(m *testing.M) {
+	runIfKeeper()
 	testscript.Main(m, map[string]func(){"jepsen-lite": main})
 }
 

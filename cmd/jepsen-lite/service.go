@@ -47,7 +47,7 @@ type service struct {
 func isService(args []string) bool {
 	return slices.ContainsFunc(args, func(arg string) bool {
 		name, _, _ := strings.Cut(strings.TrimLeft(arg, "-"), "=")
-		return strings.HasPrefix(arg, "-") && (name == "write" || name == "read" || name == "work" || name == "done")
+		return strings.HasPrefix(arg, "-") && (name == "write" || name == "read" || name == "work" || name == "done" || name == "server")
 	}) || slices.Contains(args[:max(0, len(args)-1)], "--")
 }
 
@@ -134,13 +134,13 @@ type programKind interface {
 }
 
 func parseService(args []string) (*service, error) {
-	s := &service{config: jepsenlite.Config{Relays: make(map[string]string), KeyCount: 8}}
+	s := &service{config: jepsenlite.Config{Relays: make(map[string]string), Servers: make(map[string]jepsenlite.Server), KeyCount: 8}}
 	c := &s.config
 	c.Fleet, s.client.Transport = s, &http.Transport{MaxIdleConnsPerHost: 64, IdleConnTimeout: time.Second}
 	flags := flag.NewFlagSet("run", flag.ContinueOnError)
 	requests, worker := s.declareRequestFlags(flags), s.declareWorkerFlags(flags)
 	s.declareFleetFlags(flags)
-	faults := listFlag(flags, "faults", append(jepsenlite.FleetFaults(), plan.Kill, plan.Pause, plan.Command))
+	faults := listFlag(flags, "faults", append(jepsenlite.FleetFaults(), plan.Kill, plan.Pause, plan.Command, plan.ServerRestart))
 	flags.VisitAll(func(f *flag.Flag) { f.Value = recorded{f.Value, f.Name, &s.flags} })
 	s.declareRunFlags(flags)
 
@@ -171,6 +171,12 @@ func parseService(args []string) (*service, error) {
 	s.warnings = append(s.warnings, ineffective(s.flags)...)
 	if err := s.setCommands(); err != nil {
 		return nil, err
+	}
+	for _, name := range slices.Sorted(maps.Keys(c.Relays)) {
+		if s.runs > 1 && s.jobs > 1 && c.Relays[name] != "" { // each run starts its own {cluster}
+			s.warnings = append(s.warnings, fmt.Sprintf("with --jobs %d, parallel runs share the server of --relay %s. "+
+				"If they use the same locks or keys, their verdicts can be wrong: give each run its own server with --server, or omit --jobs", s.jobs, name))
+		}
 	}
 	return s, checkSoak(s.runs, s.jobs)
 }
@@ -214,6 +220,8 @@ func (s *service) declareFleetFlags(flags *flag.FlagSet) {
 		c.Relays[name] = addr
 		return nil
 	})
+	flags.Func("server", "", s.addServer)
+	flags.BoolVar(&c.NoServerRestart, "no-server-restart", false, "")
 	flags.StringVar(&s.signal, "signal", signalBoth, "")
 	durationVar(flags, &c.TTL, "ttl", 2*time.Second)
 	flags.IntVar(&c.Replicas, "replicas", 0, "")
@@ -277,10 +285,10 @@ func ineffective(flags []string) (warnings []string) {
 	return warnings
 }
 
-var repeatable = []string{"--header", "--relay", "--refused", "--keys", "--faults"}
+var repeatable = []string{"--header", "--relay", "--server", "--refused", "--keys", "--faults"}
 
 var repeatAdvice = map[string]string{
-	"--work":          ": join the patterns with |, or test each in its own run",
+	"--work":          `: write one pattern with at most one group, such as '(?:sent|billed) (\w+)', or test each in its own run`,
 	"--fault-command": ": join the commands with &&, or test each in its own run",
 }
 
@@ -328,7 +336,7 @@ func (s *service) setTemplates(requests []string) (err error) {
 	sent := slices.Concat(requests, s.headers)
 	all := slices.Concat(sent, s.commands())
 	s.config.Ports = portsIn(all...)
-	if slices.Contains(placeholders(all...), "cluster") && s.config.Relays[plan.ClusterRelay] == "" {
+	if slices.Contains(placeholders(all...), "cluster") && s.config.Relays[plan.ClusterRelay] == "" && s.config.Servers[plan.ClusterRelay] == nil {
 		s.startsCluster, s.config.Relays[plan.ClusterRelay] = true, ""
 	}
 	v := variablesOf(blankReplica(s.config), 0)

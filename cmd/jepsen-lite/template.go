@@ -70,7 +70,10 @@ func portSuffix(i int) string {
 // blankReplica returns a replica that has the same placeholders as those of a run.
 func blankReplica(c jepsenlite.Config) jepsenlite.Replica {
 	addrs := make([]string, c.Ports)
-	r := jepsenlite.Replica{Listen: addrs, Advertise: addrs, Relays: c.Relays}
+	r := jepsenlite.Replica{Listen: addrs, Advertise: addrs, Relays: maps.Clone(c.Relays)}
+	for name := range c.Servers {
+		r.Relays[name] = ""
+	}
 	for i := range min(cmp.Or(c.Replicas, 3), plan.MaxReplicas) {
 		r.Peers = append(r.Peers, jepsenlite.Peer{Name: plan.ReplicaName(i), Listen: addrs, Advertise: addrs, Dial: addrs})
 	}

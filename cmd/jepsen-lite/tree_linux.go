@@ -3,6 +3,8 @@ package main
 import (
 	"os"
 	"syscall"
+
+	"golang.org/x/sys/unix"
 )
 
 // canSplit reports whether --signal can select a part of a replica.
@@ -23,3 +25,6 @@ func signalAll(pids []int, s syscall.Signal) {
 		_ = syscall.Kill(pid, s)
 	}
 }
+
+// adoptOrphans keeps a server that detaches from its parent among this process's descendants.
+func adoptOrphans() { _ = unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) }

@@ -8,3 +8,5 @@ func canSplit() bool { return false }
 const sigKill, sigStop, sigCont = 0, 0, 0
 
 func signalAll([]int, int) {}
+
+func adoptOrphans() {}

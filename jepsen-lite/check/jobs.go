@@ -18,7 +18,10 @@ const (
 )
 
 // A job is the lines at its start and its end. It certainly ran from start.T to end.Sent.
-type job struct{ start, end *history.Event }
+type job struct {
+	start, end *history.Event
+	until      time.Duration // it must have held its lock from start.T until then
+}
 
 // finishedJobs returns the jobs by their start. One without an end may have been aborted at any time.
 func finishedJobs(lines []*history.Event) (jobs []job) {
@@ -29,7 +32,7 @@ func finishedJobs(lines []*history.Event) (jobs []job) {
 		if e.F != history.Done {
 			running[name] = e
 		} else if start := running[name]; start != nil {
-			jobs = append(jobs, job{start, e})
+			jobs = append(jobs, job{start, e, e.Sent})
 			delete(running, name)
 		}
 	}
@@ -46,13 +49,39 @@ func (j job) excusedBy(s history.Span, ttl time.Duration) bool {
 	case s.From > j.end.T || j.start.T-s.To > ttl/2:
 		return false
 	case s.Event.F == "pause-holder":
-		return hit
+		return hit && !j.heldBy(s)
 	case s.Event.F == "kill-holder":
 		return hit && s.From > j.start.Sent
 	case s.Event.F == "slow", s.Event.F == "throttle":
 		return delayed && s.From < j.start.T
 	}
 	return delayed && s.From < j.start.T && s.To-j.start.T < ttl/4 // the end of a partition releases the response
+}
+
+// heldBy reports whether a fault is the short pause with which a scenario has held the job open.
+func (j job) heldBy(s history.Span) bool {
+	return s.Event.Req != "" && s.Event.Req == j.start.Req && slices.Contains(s.Event.Targets, j.start.Node) && j.start.T <= s.From && s.From <= j.end.Sent
+}
+
+// limitHeldJobs counts a held job only while its lock certainly lasts, which is half a TTL. A job may release
+// its lock up to [history.ShortestOverlap] before it prints its end. So the pause counts only if it came
+// that long before even the shortest job of the run would have ended.
+func limitHeldJobs(h *history.History, jobs []job) {
+	shortest := h.Last()
+	for _, j := range jobs {
+		shortest = min(shortest, j.end.T-j.start.Sent)
+	}
+	for _, s := range h.Faults {
+		for i, j := range jobs {
+			switch {
+			case !j.heldBy(s):
+			case s.From-j.start.Sent+history.ShortestOverlap < shortest:
+				jobs[i].until = min(j.until, s.To, j.start.Sent+h.Terms.TTL/2)
+			default:
+				jobs[i].until = j.start.T
+			}
+		}
+	}
 }
 
 // overlappingJobs is K4. It reports the first long overlap, or else the longest of many short ones.
@@ -63,13 +92,14 @@ func (f *Finding) overlappingJobs(h *history.History, lines []*history.Event) {
 	if len(jobs) < 2 {
 		f.unknown("fewer than two jobs printed their start and their end without being disturbed")
 	}
+	limitHeldJobs(h, jobs)
 	var proof [2]job
 	var longest time.Duration
 	overlaps, visible := 0, 0
 	latest := make(map[string]job) // by replica: the job that ends last, of those that have started
 	for _, j := range jobs {
 		rival, length := longestOverlap(h, j, latest)
-		if j.end.Sent-j.start.T >= briefestOverlap {
+		if j.until-j.start.T >= briefestOverlap {
 			visible++
 		}
 		if length >= briefestOverlap {
@@ -78,7 +108,7 @@ func (f *Finding) overlappingJobs(h *history.History, lines []*history.Event) {
 		if length > longest && longest < history.ShortestOverlap {
 			proof, longest = [2]job{rival, j}, length
 		}
-		if last, ok := latest[j.start.Node]; !ok || j.end.Sent > last.end.Sent {
+		if last, ok := latest[j.start.Node]; !ok || j.until > last.until {
 			latest[j.start.Node] = j
 		}
 	}
@@ -99,7 +129,7 @@ func (f *Finding) overlappingJobs(h *history.History, lines []*history.Event) {
 // longestOverlap returns the earlier job of another replica that has run longest together with j.
 func longestOverlap(h *history.History, j job, earlier map[string]job) (rival job, length time.Duration) {
 	for _, replica := range keysOf(earlier) {
-		end := min(earlier[replica].end.Sent, j.end.Sent)
+		end := min(earlier[replica].until, j.until)
 		both := end - j.start.T - stalled(h, j.start.T, end)
 		if replica != j.start.Node && both > length {
 			rival, length = earlier[replica], both

@@ -88,13 +88,15 @@ func (a *Arena) aim(ctx context.Context, p *plan.Plan) error {
 		if repeated[name] && time.Since(start) > budget && (name != plan.LateWrite || m.holds.failure() == nil) {
 			m.rec.write(history.Event{Kind: history.Note, Msg: "skipped a repetition of " + name + ": the run is behind schedule"})
 		} else {
+			a.progress("scenario %d of %d: %s", i+1, len(queue), name)
 			began := time.Now()
 			err := m.run(ctx, name)
-			if plan.IsDeployment(name) || name == plan.PowerLoss || name == plan.Command {
+			byChance := name == plan.PowerLoss || name == plan.Command || name == plan.ServerRestart
+			if plan.IsDeployment(name) || byChance {
 				deploying += time.Since(began)
 			}
 			achieved[name] = achieved[name] || err == nil
-			repeated[name] = repeated[name] || err == nil && name != plan.PowerLoss && name != plan.Command // each can be the one that shows a bug
+			repeated[name] = repeated[name] || err == nil && !byChance // each can be the one that shows a bug
 			switch unserved := new(unservedError); {
 			case ctx.Err() != nil:
 				return nil

@@ -31,6 +31,7 @@ type Config struct {
 	Kinds    []string          // of faults that are wanted
 	Start    time.Duration     // within which the fleet has to serve all keys
 	Relays   map[string]string // HOST:PORT by name, of servers that replicas reach through relays
+	Servers  map[string]Server // further such servers by name, which the arena starts
 
 	Model     string        // one of [history.Models]; empty means a set
 	Delay     time.Duration // until the work of [history.ModelLater] is due
@@ -65,7 +66,7 @@ type Config struct {
 	// NeedsFault makes the run inconclusive unless one of Kinds reaches the service.
 	NeedsFault bool
 
-	// Logf reports what a long wait is for. It is called concurrently.
+	// Logf reports the progress, and what a long wait is for. It is called concurrently.
 	Logf func(format string, args ...any)
 }
 
@@ -138,6 +139,9 @@ func (a *Arena) open(ctx context.Context) error {
 	if err := a.fleet.setAside(); err != nil {
 		return fmt.Errorf("move the data of an earlier start: %w", err)
 	}
+	if err := a.fleet.startServers(ctx); err != nil {
+		return err
+	}
 	if _, err := a.fleet.addReplicas(a.cfg.Replicas, false); err != nil {
 		return err
 	}
@@ -175,7 +179,7 @@ func (a *Arena) Owners() bool { return a.workload.traits().owners }
 // Lists reports whether the fleet can be read.
 func (a *Arena) Lists() bool { return a.workload.traits().lists }
 
-// Close kills all replicas and ends the relays. Only what can't be killed is
+// Close kills all replicas, and stops the relays and the servers. Only what can't be killed is
 // left. It returns what went wrong.
 func (a *Arena) Close() error {
 	ctx, cancel := context.WithTimeout(context.Background(), stopTime)
@@ -200,10 +204,14 @@ func (a *Arena) Close() error {
 	if a.power != nil {
 		a.power.disk.Close()
 	}
+	err := a.fleet.relays.Close() // before the servers stop, which may wait for their clients
+	for _, r := range a.fleet.servers {
+		a.cfg.Servers[r.Name].Stop(serverGrace)
+	}
 	for _, release := range a.fleet.releases {
 		release()
 	}
-	return errors.Join(append(failed, a.fleet.relays.Close())...)
+	return errors.Join(append(failed, err)...)
 }
 
 // explore finds out what the fleet can do.
@@ -234,7 +242,7 @@ func (a *Arena) can(ctx context.Context, kind string) (why string, err error) {
 	switch {
 	case kind == plan.Rollout && (!terminates || a.off[plan.KillHolder] != ""):
 		return noTerminate, nil
-	case kind == plan.Rollout, kind == plan.Command:
+	case kind == plan.Rollout, kind == plan.Command, kind == plan.ServerRestart:
 		return "", nil
 	case kind == plan.KillHolder:
 		return a.try(ctx, kind, s.Kill, s.Start, func() error { return shows(ctx, s, last, nemesis.Gone) })
@@ -302,7 +310,9 @@ func (a *Arena) Carry(ctx context.Context, p *plan.Plan, out *history.Writer, te
 	if err := a.rec.open(out, terms); err != nil {
 		return err
 	}
-	a.noteUntested(p)
+	if a.fleet.alive.Err() == nil { // otherwise the run has ended before it could try the faults
+		a.noteUntested(p)
+	}
 	first, atStart := a.fleet.replicas, make(chan []string, 1)
 	go func() { atStart <- a.fleet.directLinks(first) }() // it takes seconds on a host with many sockets
 	err := a.untilFailure(ctx, func(ctx context.Context) error { return a.phases(ctx, p) })
@@ -318,11 +328,12 @@ func (a *Arena) Carry(ctx context.Context, p *plan.Plan, out *history.Writer, te
 		return fmt.Errorf("the run was cut off: %w", context.Cause(ctx))
 	}
 	a.rec.write(history.Event{Kind: history.End})
+	a.progress("checking %d operations and %d faults", out.Progress().Operations, out.Progress().Faults)
 	return a.rec.failure()
 }
 
-// historyVersion is the format of a fleet's history. An older checker would ignore [history.Delivered].
-const historyVersion = 8
+// historyVersion is the format of a fleet's history. An older checker would excuse a held job.
+const historyVersion = 9
 
 // suits reports a plan that is not for this fleet.
 func (a *Arena) suits(p *plan.Plan) error {
@@ -340,6 +351,8 @@ func (a *Arena) suits(p *plan.Plan) error {
 		return invalid("aimed", plan.Scale, "used with --scale or Config.Scale")
 	case slices.Contains(p.Aimed, plan.Command) && a.cfg.FaultCommand == nil:
 		return invalid("aimed", plan.Command, "used with --fault-command or Config.FaultCommand")
+	case slices.Contains(p.Aimed, plan.ServerRestart) && (len(a.cfg.Servers) == 0 || !slices.Contains(a.cfg.Kinds, plan.ServerRestart)):
+		return invalid("aimed", plan.ServerRestart, "used with --server or Config.Servers, and not be turned off")
 	case p.PowerLoss != a.cfg.PowerLoss:
 		return invalid("power_loss", p.PowerLoss, "that of the fleet, %t", a.cfg.PowerLoss)
 	case !slices.Equal(p.Names, a.cfg.Keys):
@@ -375,11 +388,23 @@ func (a *Arena) runScenarios(ctx context.Context, p *plan.Plan) error {
 
 // injectRandomFaults injects the plan's faults at their times.
 func (a *Arena) injectRandomFaults(ctx context.Context, p *plan.Plan) error {
+	defer background(ctx, func(ctx context.Context) {
+		const interval = 10 * time.Second
+		for left := time.Duration(p.Safety); left > 0 && ctx.Err() == nil; left -= interval {
+			a.progress("random faults, %v left", left.Round(time.Second))
+			nemesis.Sleep(ctx, interval)
+		}
+	})()
 	n := nemesis.Nemesis{Plan: a.renamed(p), Arena: newTarget(a), Links: a.fleet.relays}
 	if err := n.Strike(ctx); err != nil {
 		return fmt.Errorf("inject a fault: %w", err)
 	}
 	return nil
+}
+
+// progress reports the step that the run has reached.
+func (a *Arena) progress(format string, args ...any) {
+	a.cfg.Logf("%v  %s", a.rec.now().Round(time.Second), fmt.Sprintf(format, args...))
 }
 
 // background runs f until stop is called, which waits for it.

@@ -315,10 +315,16 @@ func (t *attempt) inject(ctx context.Context, f plan.Fault) (nemesis.Heal, error
 
 // hold is inject for a pause. Unlike a random pause, it sends no probe and queues no writes.
 func (t *attempt) hold(ctx context.Context, r Replica) (nemesis.Heal, error) {
+	return t.holdJob(ctx, r, "")
+}
+
+// holdJob is hold for a pause that ends before the lock of a job can expire, and so does not excuse that job.
+func (t *attempt) holdJob(ctx context.Context, r Replica, job string) (nemesis.Heal, error) {
 	if err := t.fleet.pause(ctx, r); err != nil {
 		return nil, fmt.Errorf("pause %s: %w", r.Name, err)
 	}
-	id := t.record(plan.PauseHolder, []string{r.Name})
+	id := t.target.NextID()
+	t.target.Record(history.Event{Kind: history.Fault, F: plan.PauseHolder, ID: id, Targets: []string{r.Name}, Msg: t.scenario, Req: job})
 	return t.healOnce(id, func(ctx context.Context) error { return t.fleet.resume(ctx, r) }), nil
 }
 

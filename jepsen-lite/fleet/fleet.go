@@ -251,8 +251,9 @@ func alone(r Replica, c *child.Child) error {
 
 // The folders of a fleet, in that of its run.
 const (
-	dataFolder   = "data"   // one for each replica
-	sharedFolder = "shared" // for all of them
+	dataFolder   = "data"        // one for each replica
+	sharedFolder = "shared"      // for all of them
+	serverFolder = "server-data" // one for each server
 	logFolder    = "log"
 )
 
@@ -279,10 +280,8 @@ func (s *supervisor) makeReplica(name string) (r Replica, err error) {
 		Name: name, Dir: filepath.Join(c.Dir, dataFolder, name), Shared: filepath.Join(c.Dir, sharedFolder),
 		Log: filepath.Join(c.Dir, logFolder, name+".log"), Relays: make(map[string]string),
 	}
-	for _, dir := range []string{r.Dir, r.Shared, filepath.Dir(r.Log)} {
-		if err := os.MkdirAll(dir, 0o755); err != nil {
-			return r, fmt.Errorf("create a directory for %s: %w", name, err)
-		}
+	if err := makeDirs(name, r.Dir, r.Shared, filepath.Dir(r.Log)); err != nil {
+		return r, err
 	}
 	var release func()
 	if r.Listen, release, err = freeport.Take(c.Ports); err != nil {
@@ -308,6 +307,15 @@ func (s *supervisor) makeReplica(name string) (r Replica, err error) {
 	return r, nil
 }
 
+func makeDirs(owner string, dirs ...string) error {
+	for _, dir := range dirs {
+		if err := os.MkdirAll(dir, 0o755); err != nil {
+			return fmt.Errorf("create a directory for %s: %w", owner, err)
+		}
+	}
+	return nil
+}
+
 // setReplicas makes a new slice the fleet. The replicas learn of it at their next start.
 func (s *supervisor) setReplicas(replicas []Replica) error {
 	err := introduce(replicas, s.relays)
@@ -326,7 +334,9 @@ func (s *supervisor) current() []Replica {
 
 // setAside moves the directories that a failed start has left, so that this run starts empty.
 func (s *supervisor) setAside() error {
-	if _, err := os.Stat(filepath.Join(s.cfg.Dir, dataFolder, plan.ReplicaName(0))); err != nil {
+	_, noReplica := os.Stat(filepath.Join(s.cfg.Dir, dataFolder, plan.ReplicaName(0)))
+	_, noServer := os.Stat(filepath.Join(s.cfg.Dir, serverFolder))
+	if noReplica != nil && noServer != nil {
 		return nil
 	}
 	aside, err := os.MkdirTemp(s.cfg.Dir, "failed-start-")
@@ -334,7 +344,7 @@ func (s *supervisor) setAside() error {
 		return err
 	}
 	s.cfg.Logf("moving the data and logs of an earlier start to %s", aside)
-	for _, name := range []string{sharedFolder, logFolder, dataFolder} {
+	for _, name := range []string{sharedFolder, logFolder, serverFolder, dataFolder} {
 		if err := os.Rename(filepath.Join(s.cfg.Dir, name), filepath.Join(aside, name)); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return err
 		}

@@ -73,7 +73,7 @@ func (t *attempt) lateRenewal(ctx context.Context) (result error) {
 	return result
 }
 
-// isolate delays the responses from some hosts to the victim, and then blocks its requests. A
+// isolate delays the responses from some hosts to the victim, and then cuts both directions until the takeover. A
 // delay of 32% of the TTL exceeds the usual margin, but not the usual timeout of a renewal.
 func (t *attempt) isolate(ctx context.Context, from []string) error {
 	self := []string{t.victim.Name}
@@ -96,19 +96,17 @@ func (t *attempt) isolate(ctx context.Context, from []string) error {
 	if forwarded {
 		owned = t.keys
 	}
-	limit := 2*t.ttl + time.Second // short, because there is no takeover if renewals bypass the relays
-	if len(owned) > 0 && len(t.fleet.peerLinks(t.fleet.replicas)) > 0 {
-		// The victim must not learn of its successor from its peers, which may first need an election.
+	if len(owned) > 0 {
+		// The victim must not learn of its successor, from a peer or from a watch on a server.
 		nemesis.Sleep(ctx, time.Until(arrived))
-		if _, err := t.inject(ctx, plan.Fault{Kind: plan.Partition, Targets: links(names(t.others), self)}); err != nil {
+		if _, err := t.inject(ctx, plan.Fault{Kind: plan.Partition, Targets: links(from, self)}); err != nil {
 			return err
 		}
-		limit += electionTime
 	}
 	if forwarded {
 		nemesis.Sleep(ctx, t.ttl)
 	}
-	if err := t.takeOver(ctx, owned, min(t.limit, limit)); err != nil {
+	if err := t.takeOver(ctx, owned, t.limit); err != nil {
 		return err
 	}
 	nemesis.Sleep(ctx, t.ttl/10)

@@ -79,7 +79,7 @@ func (a *Arena) noteUntested(p *plan.Plan) {
 		case !slices.Contains(a.kinds, kind):
 			a.rec.untested("scenario %s: it needs the fault %s", scenario, kind)
 		default:
-			a.rec.untested("scenario %s: not in the plan. Raise --duration or Config.Duration to %v", scenario, (11*p.TTL + plan.Duration(8*time.Second)))
+			a.rec.untested("scenario %s: not in the plan. Raise --duration or Config.Duration to 30s", scenario)
 		}
 	}
 	switch {
@@ -90,6 +90,9 @@ func (a *Arena) noteUntested(p *plan.Plan) {
 		a.rec.untested("scenario %s, so no shutdown code ran: it needs at least two replicas", plan.Rollout)
 	default:
 		a.rec.untested("scenario %s, so no shutdown code ran: add %[1]s to --faults or Config.Faults, or omit them and run for at least 30s", plan.Rollout)
+	}
+	if len(a.cfg.Servers) > 0 && !slices.Contains(p.Aimed, plan.ServerRestart) {
+		a.rec.untested("scenario %s, which shows a server that forgets its locks: it is turned off, or not in the plan", plan.ServerRestart)
 	}
 	delete(missing, "")
 	for _, why := range slices.Sorted(maps.Keys(missing)) {

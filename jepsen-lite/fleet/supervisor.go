@@ -1,6 +1,7 @@
 package fleet
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -48,6 +49,7 @@ type supervisor struct {
 	beforeStart func(Replica)                  // see [workload.started]
 	sockets     func() map[procs.Socket]string // see [supervisor.identify]
 	releases    []func()                       // give the replicas' ports back
+	servers     []Replica                      // describe those of [Config.Servers] that have been started
 	created     int                            // the number of replicas that the fleet has had
 	asking      sync.WaitGroup                 // requests that nobody waits for
 
@@ -255,10 +257,17 @@ func (s *supervisor) conclude(e history.Event) error {
 
 // cannotStart ends the run with a violation, because a replica has not returned after a fault.
 func (s *supervisor) cannotStart(r Replica, problem string) error {
-	for line := range strings.Lines(procs.LastLines(r.Log)) {
-		s.cfg.Logf("log of %s:%s", r.Name, strings.TrimSuffix(line, "\n"))
-	}
+	s.showLogs(r)
 	return s.conclude(history.Event{Kind: history.Breach, Node: r.Name, Msg: problem + ": see " + r.Log})
+}
+
+// showLogs reports the end of each log.
+func (s *supervisor) showLogs(replicas ...Replica) {
+	for _, r := range replicas {
+		for line := range strings.Lines(cmp.Or(procs.LastLines(r.Log), " it is empty")) {
+			s.cfg.Logf("log of %s:%s", r.Name, strings.TrimSuffix(line, "\n"))
+		}
+	}
 }
 
 func (s *supervisor) start(ctx context.Context, r Replica) error {

@@ -67,6 +67,7 @@ func (w *worker) describe(terms *history.Terms) {
 	case terms.Done:
 		w.rec.untested("jobs that never run or never end, jobs shorter than %v, and rare overlaps shorter than %v", 3*pollTime, history.ShortestOverlap)
 		w.rec.untested("overlaps after a pause or a delayed grant of the lock: no lock prevents them, so the job's writes need a fencing token")
+		w.rec.untested("a job that releases another replica's lock: it shows only with three replicas, a TTL of 1s or more, and jobs that all last over %v", history.ShortestOverlap+5*pollTime)
 	case terms.Once:
 		w.rec.untested("jobs that never run, and different jobs that run at the same time: --once looks only for repeated IDs, so it passes jobs without any lock. If a job prints a line at its end, match that with --done")
 	default:
@@ -140,6 +141,7 @@ func (w *worker) study(ctx context.Context) error {
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case !printed:
+		w.fleet.showLogs(w.fleet.replicas...)
 		return w.fleet.conclude(unknown("no replica printed a line that matches %q within %v: compare the pattern with the logs in log/", w.pattern, w.cfg.Start))
 	case len(w.steady) == 0:
 		return w.fleet.conclude(unknown("the lines of each key arrived too rarely to show an owner: print one at least every %v, and pass --once if the group is a job's ID. %s", w.cfg.TTL/4, jobAdvice))
@@ -163,6 +165,7 @@ func (w *worker) studyJobs(ctx context.Context) error {
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case !finished:
+		w.fleet.showLogs(w.fleet.replicas...)
 		return w.giveUp("fewer than %d jobs finished within %v: a line must match %q on the same replica and with the same ID as the job's start. Compare the pattern with the logs in log/, or run the jobs more often",
 			history.SteadyLines, w.cfg.Start, w.done)
 	case batch > fullBuffer && cmp.Or(period, w.cfg.TTL) > w.cfg.TTL/10:
@@ -215,6 +218,18 @@ func (w *worker) awaitLines(ctx context.Context, keys []string, from []Replica, 
 	return silent
 }
 
+// nextJob waits until one of some replicas starts a job, and returns the line of that start.
+func (w *worker) nextJob(ctx context.Context, from []Replica, limit time.Duration) (start history.Event, found bool) {
+	since := w.rec.now()
+	found = until(ctx, limit, func() bool {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		start = w.byKey[soleKey].last
+		return start.T >= since && slices.Contains(names(from), start.Node)
+	})
+	return start, found
+}
+
 // observe waits long enough for a second worker to show.
 func (w *worker) observe(ctx context.Context) {
 	nemesis.Sleep(ctx, 4*w.period+2*history.ShortestOverlap)
@@ -258,11 +273,49 @@ func (w *worker) pauseOwner(ctx context.Context, t *attempt) error {
 	return t.takeOver(ctx, t.workload.stalled(ctx, t), t.limit)
 }
 
+// pauseJob lets a job end after it has lost its lock, and holds its successor's job open meanwhile.
+// If the late job releases the successor's lock, a third job starts.
+func (t *attempt) pauseJob(ctx context.Context, nextJob func(context.Context, []Replica, time.Duration) (history.Event, bool)) error {
+	defer t.fleet.waiting("a job and its successor", 2*t.limit)()
+	late, found := nextJob(ctx, t.fleet.replicas, t.limit)
+	if !found {
+		return errNotOwner
+	}
+	t.aimAt(t.fleet.named(late.Node))
+	resume, err := t.hold(ctx, t.victim)
+	if err != nil {
+		return err
+	}
+	paused := t.rec.now()
+	stopExpiry := t.expireSessions(ctx)
+	successor, found := nextJob(ctx, t.others, t.limit)
+	stopExpiry()
+	if !found {
+		return t.unserved(soleKey, t.victim, t.limit)
+	}
+	if lasted := successor.Sent - paused; lasted < t.ttl/2 {
+		// The job had released its lock, or locks expire sooner than the TTL says. A held job would prove nothing.
+		nemesis.Sleep(ctx, t.ttl*5/4-lasted)
+		return nil
+	}
+	if _, err := t.holdJob(ctx, t.fleet.named(successor.Node), successor.Req); err != nil {
+		return err
+	}
+	err = resume(ctx)
+	nemesis.Sleep(ctx, min(successor.Sent-paused, t.ttl)/2)
+	return err
+}
+
 // pauseInTurn is the late write of a worker. It takes the work from as many owners as there are
 // replicas, and restarts none, so that it shows if former owners do not compete again.
 func (w *worker) pauseInTurn(ctx context.Context, t *attempt) error {
 	for range t.fleet.replicas {
-		missed := w.pauseOwner(ctx, t)
+		var missed error
+		if w.done != nil {
+			missed = t.pauseJob(ctx, w.nextJob)
+		} else {
+			missed = w.pauseOwner(ctx, t)
+		}
 		if err := t.aimAgain(ctx); err != nil {
 			return err
 		}
@@ -273,17 +326,18 @@ func (w *worker) pauseInTurn(ctx context.Context, t *attempt) error {
 	return nil
 }
 
-// pauseStandbys is the overlap of a worker. The sessions of the waiting replicas expire before the
-// owner's, so that it shows if they rely on a place in the queue that they have lost.
+// pauseStandbys is the overlap of a worker. The sessions of the waiting replicas expire in turn, before the
+// owner's. That shows if they rely on a place in the queue that they have lost, or wait only for their predecessor.
 func (w *worker) pauseStandbys(ctx context.Context, t *attempt) error {
 	for _, r := range t.others {
+		t.fleet.awaitSteady(ctx) // a replica that has exited must first rejoin the queue
 		if _, err := t.hold(ctx, r); err != nil {
 			return err
 		}
-	}
-	nemesis.Sleep(ctx, t.ttl*3/2)
-	if err := t.aimAgain(ctx); err != nil {
-		return err
+		nemesis.Sleep(ctx, t.ttl*3/2)
+		if err := t.aimAgain(ctx); err != nil {
+			return err
+		}
 	}
 	return w.pauseOwner(ctx, t)
 }

@@ -78,13 +78,14 @@ type traits struct {
 
 // scripts has the scenarios as they run unless a workload has its own form.
 var scripts = map[string]func(*attempt, context.Context) error{
-	plan.LateWrite:    (*attempt).lateWrite,
-	plan.Overlap:      (*attempt).overlap,
-	plan.LateRenewal:  (*attempt).lateRenewal,
-	plan.Crash:        (*attempt).crash,
-	plan.LostResponse: (*attempt).lostResponse,
-	plan.LostSession:  (*attempt).lostSession,
-	plan.Command:      (*attempt).runCommand,
+	plan.LateWrite:     (*attempt).lateWrite,
+	plan.Overlap:       (*attempt).overlap,
+	plan.LateRenewal:   (*attempt).lateRenewal,
+	plan.Crash:         (*attempt).crash,
+	plan.LostResponse:  (*attempt).lostResponse,
+	plan.LostSession:   (*attempt).lostSession,
+	plan.Command:       (*attempt).runCommand,
+	plan.ServerRestart: (*attempt).restartServers,
 }
 
 // noTraffic is the traffic of a workload that gets no requests. It has no keys to send them for.

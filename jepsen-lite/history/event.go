@@ -92,8 +92,9 @@ const (
 // newestVersion is the newest history format. Version 2 adds the floor's state
 // and on-demand tenants, version 3 adds alarms, version 4 adds models, version 5 adds
 // [Terms.Once] and [LeftDown], version 6 adds rollouts, [Inconclusive] and the other notes about a run,
-// version 7 adds [Terms.Started] and [Work], and version 8 adds [Delivered], [Overloaded] and [Terms.Done].
-const newestVersion = 8
+// version 7 adds [Terms.Started] and [Work], version 8 adds [Delivered], [Overloaded] and [Terms.Done],
+// and version 9 adds restarts of servers, and pauses whose Req names the job that they hold open.
+const newestVersion = 9
 
 // These limit what the lines of a worker prove.
 const (

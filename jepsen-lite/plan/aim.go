@@ -48,7 +48,14 @@ const PowerLoss = "power-loss"
 // fault, which is never injected at a random moment.
 const Command = "command"
 
-// commandRounds is how often a plan has [Command] at least. Its effect depends on where it falls between two renewals.
+// ServerRestart is the scenario that kills and restarts each server that the run has started. It is also
+// the kind of that fault, which is never injected at a random moment.
+const ServerRestart = "server-restart"
+
+// fullRun is the duration from which a plan has every scenario, whatever the TTL is. It is the default of a run.
+const fullRun = 30 * time.Second
+
+// commandRounds is how often a plan has [Command] and [ServerRestart] at least. Their effect depends on where they fall between two renewals.
 const commandRounds = 3
 
 // IsDeployment reports whether a scenario is one of [Rollout], [Upgrade], [Rollback] and [Scale].
@@ -91,6 +98,7 @@ var scenarios = []scenario{
 	{name: Scale, ttls: 2, optional: true},
 	{name: PowerLoss, ttls: 2, optional: true},
 	{name: Command, ttls: 1, optional: true},
+	{name: ServerRestart, ttls: 1, optional: true},
 }
 
 func scenarioOf(name string) (scenario, bool) {
@@ -103,6 +111,7 @@ func scenarioOf(name string) (scenario, bool) {
 
 // aim fills about three quarters of the plan's duration with scenarios, or half of it
 // in a run longer than a minute. The rest, and at least a quarter, is for random faults.
+// A [fullRun] gets longer if its scenarios do not fit.
 func (d *drawing) aim() {
 	p := d.plan
 	possible := slices.DeleteFunc(slices.Clone(scenarios), func(s scenario) bool {
@@ -116,8 +125,11 @@ func (d *drawing) aim() {
 	if d.service.Command {
 		commands = slices.Repeat([]string{Command}, commandRounds)
 	}
-	if d.service.Command && len(possible) == 0 && p.Replicas > 1 { // it then fills the plan's duration
-		command, _ := scenarioOf(Command)
+	if slices.Contains(d.service.Can, ServerRestart) {
+		commands = append(commands, slices.Repeat([]string{ServerRestart}, commandRounds)...)
+	}
+	if len(commands) > 0 && len(possible) == 0 { // the first then fills the plan's duration
+		command, _ := scenarioOf(commands[0])
 		possible = []scenario{command}
 	}
 	if p.Replicas < 2 {
@@ -127,7 +139,7 @@ func (d *drawing) aim() {
 	total := time.Duration(p.Safety)
 	budget := max(min(total, time.Minute)*3/4, total/2)
 	var used time.Duration
-	for i := 0; used < budget && i < maxAimed-4*MaxNodes && len(possible) > 0; i++ {
+	for i := 0; (used < budget || total >= fullRun && i < len(possible)) && i < maxAimed-4*MaxNodes && len(possible) > 0; i++ {
 		s := possible[i%len(possible)]
 		p.Aimed = append(p.Aimed, s.name)
 		used += s.takes(p.TTL)
@@ -200,13 +212,13 @@ func (p *Plan) validateAimed() error {
 		return invalid("aimed", fmt.Sprintf("with %d entries", len(p.Aimed)), "at most %d", maxAimed)
 	case slices.Contains(p.Aimed, PowerLoss) && !p.PowerLoss:
 		return invalid("power_loss", false, "true in a plan with the scenario %s", PowerLoss)
-	case p.Replicas < 2 && slices.ContainsFunc(p.Aimed, func(name string) bool { return name != PowerLoss && name != Command }):
+	case p.Replicas < 2 && slices.ContainsFunc(p.Aimed, func(name string) bool { return name != PowerLoss && name != Command && name != ServerRestart }):
 		return invalid("replicas", p.Replicas, "at least 2 in a plan with aimed")
 	}
 	for i, name := range p.Aimed {
 		if _, known := scenarioOf(name); !known {
-			return invalid(fmt.Sprintf("aimed[%d]", i), name, "%s, %s, %s, %s, %s, %s, %s, %s, %s, %s, %s or %s",
-				LateWrite, Overlap, Crash, LateRenewal, LostResponse, LostSession, Rollout, Upgrade, Rollback, Scale, PowerLoss, Command)
+			return invalid(fmt.Sprintf("aimed[%d]", i), name, "%s, %s, %s, %s, %s, %s, %s, %s, %s, %s, %s, %s or %s",
+				LateWrite, Overlap, Crash, LateRenewal, LostResponse, LostSession, Rollout, Upgrade, Rollback, Scale, PowerLoss, Command, ServerRestart)
 		}
 	}
 	for _, name := range p.Relays {

@@ -26,7 +26,7 @@ func TestEveryAimedPlanStartsWithALateWrite(t *testing.T) {
 		if len(p.Aimed) == 0 || p.Aimed[0] != plan.LateWrite || p.Coverage[check.AimedTakeovers] == 0 || p.Coverage[check.AcknowledgedPercent] == 0 {
 			t.Fatalf("seed %d: aimed %q, coverage %v", seed, p.Aimed, p.Coverage)
 		}
-		if took := p.AimedTime() + time.Duration(p.Safety); took < duration || took > duration+2*ttl+2*time.Second {
+		if took := p.AimedTime() + time.Duration(p.Safety); took < duration || took > max(duration+2*ttl+2*time.Second, 8*ttl+6*time.Second+duration/4) {
 			t.Errorf("seed %d: takes %v of %v", seed, took, duration)
 		}
 		text, err := json.Marshal(p)
@@ -64,10 +64,10 @@ func TestPlansOfDeployments(t *testing.T) {
 		want    string
 	}{
 		{plan.Service{Can: all, TTL: 2 * time.Second}, "late-write overlap crash late-renewal rollout late-write"},
-		{plan.Service{Can: all, TTL: 10 * time.Second, Rollout: true}, "late-write overlap rollout"},
+		{plan.Service{Can: all, TTL: 10 * time.Second, Rollout: true}, "late-write overlap crash late-renewal rollout"},
 		{plan.Service{Can: []string{plan.Partition}, TTL: 10 * time.Second, Rollout: true}, "late-renewal late-renewal"},
 		{plan.Service{Can: []string{plan.Rollout}, TTL: 20 * time.Second, Scale: true}, "rollout scale"},
-		{plan.Service{Can: all, TTL: 5 * time.Second, Upgrade: true}, "upgrade late-write overlap crash upgrade late-write crash upgrade rollback"},
+		{plan.Service{Can: all, TTL: 5 * time.Second, Upgrade: true}, "upgrade late-write overlap crash late-renewal upgrade late-write crash upgrade rollback"},
 	} {
 		c.service.Replicas, c.service.Keys, c.service.Available, c.service.Aimed = 3, []string{"k"}, time.Minute, true
 		p := plan.Draw(1, plan.Options{Safety: 30 * time.Second, Service: &c.service})
@@ -98,7 +98,8 @@ func TestEditedPlansGetUsefulErrors(t *testing.T) {
 		{`["store"]`, `["r2"]`, `invalid relays "r2"`},
 		{"r1>store", "r1>cache", "invalid faults[0].targets"},
 		{`"version": 2`, `"version": 1`, "invalid version 1: must be 2"},
-		{`"version": 2`, `"version": 8`, "invalid version 8: must be from 1 to 7"},
+		{`"version": 2`, `"version": 9`, "invalid version 9: must be from 1 to 8"},
+		{`["crash"]`, `["server-restart"]`, "invalid version 2: must be 8 in a plan with server-restart"},
 		{`["crash"]`, `["command"]`, "invalid version 2: must be 7 in a plan with command"},
 		{`["crash"]`, `["upgrade"]`, "invalid version 2: must be 5 in a plan with upgrade"},
 		{`["crash"]`, `["lost-session"]`, "invalid version 2: must be 3 in a plan with lost-session"},

@@ -149,7 +149,7 @@ func (d *drawing) fleet() {
 	if s.Aimed {
 		d.aim()
 	}
-	d.swarm(nil, slices.DeleteFunc(slices.Clone(s.Can), func(kind string) bool { return IsDeployment(kind) || kind == Command }))
+	d.swarm(nil, slices.DeleteFunc(slices.Clone(s.Can), func(kind string) bool { return IsDeployment(kind) || kind == Command || kind == ServerRestart }))
 	// A schedule ends at the first fault that does not fit, so it can be empty.
 	for try := 0; try < 100 && len(p.Kinds) > 0 && len(p.Faults) == 0; try++ {
 		d.faults()
