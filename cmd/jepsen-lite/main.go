@@ -57,9 +57,6 @@ func main() {
 		signal.Ignore(os.Interrupt) // of the terminal, which the soak gets as well: it says what is to happen
 		go endWithStdin()
 	}
-	if os.Getenv("GOGC") == "" {
-		debug.SetGCPercent(gcPercent)
-	}
 	os.Exit(dispatch(os.Args[1:], environment{os.Stdout, os.Stderr, inTest}))
 }
 
@@ -67,6 +64,9 @@ func main() {
 // with f's exit code. The testing package has no other way to a *testing.T;
 // testing.RunTests would run nothing and say that all is well.
 func inTest(f func(t *testing.T) int) int {
+	if os.Getenv("GOGC") == "" {
+		debug.SetGCPercent(gcPercent)
+	}
 	os.Args = os.Args[:1] // which the testing package would read as its own
 	everything := func(_, _ string) (bool, error) { return true, nil }
 	run := func(t *testing.T) { os.Exit(f(t)) }

@@ -127,7 +127,7 @@ func (s *soak) one(ctx context.Context, n uint64) {
 }
 
 // validSummary captures the lines that say what a valid run has not tested.
-var validSummary = regexp.MustCompile(`(?m)^VALID: .*\n((?:  .*\n)*)`)
+var validSummary = regexp.MustCompile(`(?m)^VALID: .*\n((?:  .*\n)*?)(?:  report:|\n)`)
 
 func (s *soak) tell(n uint64, p *plan.Plan, verdict check.Verdict, err error, told *bytes.Buffer, took time.Duration) {
 	if err != nil {

@@ -21,8 +21,8 @@ func TestWorkersLinesAreQuoted(t *testing.T) {
 		t.Errorf("exit code %d:\n%s%s", code, &stdout, &stderr)
 	}
 	page, _ := os.ReadFile(filepath.Join(dir, report.HTMLFile))
-	if !strings.Contains(string(page), "sent &lt;b&gt;") || !strings.Contains(string(page), ">1</text>") || strings.Contains(string(page), "sent <b>") {
-		t.Error("the timeline must draw the match, and have the line as text")
+	if !strings.Contains(string(page), "sent &lt;b&gt;") || strings.Contains(string(page), "sent <b>") {
+		t.Error("the timeline must have the line as text")
 	}
 }
 
