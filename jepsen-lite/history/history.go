@@ -199,13 +199,14 @@ func Parse(r io.Reader) (*History, error) {
 		return nil, &LineError{1, err}
 	}
 	h := &History{}
+	var events []*Event // a growing slice of values would allocate five times their size
 	br := bufio.NewReaderSize(r, 64<<10)
 	for line := 1; ; line++ {
 		raw, err := readLine(br)
 		last := errors.Is(err, io.EOF)
 		switch {
 		case last && len(raw) == 0:
-			return h, h.finish()
+			return h, h.finish(events)
 		case err != nil && !last:
 			return nil, &LineError{line, err}
 		case len(bytes.TrimSpace(raw)) == 0:
@@ -215,12 +216,12 @@ func Parse(r io.Reader) (*History, error) {
 		switch {
 		case err != nil && last:
 			h.Torn = true
-			return h, h.finish()
+			return h, h.finish(events)
 		case err != nil:
 			return nil, &LineError{line, err}
 		}
 		e.Line = line
-		h.Events = append(h.Events, e)
+		events = append(events, e)
 	}
 }
 
@@ -243,10 +244,11 @@ func readLine(br *bufio.Reader) ([]byte, error) {
 	}
 }
 
-func decode(raw []byte) (e Event, err error) {
+func decode(raw []byte) (*Event, error) {
+	e := new(Event)
 	d := json.NewDecoder(bytes.NewReader(raw))
 	d.DisallowUnknownFields()
-	if err := d.Decode(&e); err != nil {
+	if err := d.Decode(e); err != nil {
 		return e, err
 	}
 	if _, err := d.Token(); !errors.Is(err, io.EOF) {
@@ -257,7 +259,11 @@ func decode(raw []byte) (e Event, err error) {
 
 // finish sorts by time, since several processes write to one history, and
 // pairs what belongs together.
-func (h *History) finish() error {
+func (h *History) finish(events []*Event) error {
+	h.Events = make([]Event, len(events))
+	for i, e := range events {
+		h.Events[i] = *e
+	}
 	if len(h.Events) == 0 || h.Events[0].Kind != Run {
 		return &LineError{1, fmt.Errorf("a history starts with a %q event", Run)}
 	}
