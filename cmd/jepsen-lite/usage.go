@@ -1,27 +1,24 @@
 package main
 
 // Scripts read the values of --workload and --faults between ": " and ";".
-const usage = `jepsen-lite injects faults into lease clusters and checks that each key has at most one owner.
+const usage = `jepsen-lite pauses, kills and partitions replicas of your program, and checks that each key has at most one owner.
+
+Test a worker that prints "sent a batch" while it holds a lock in Redis:
+  jepsen-lite run --work 'sent a batch' --relay db=127.0.0.1:6379 -- ./worker --redis {relay:db} --ttl {ttl}
+
+Test an HTTP service, and start a fresh Redis for the run:
+  jepsen-lite run --write 'http://{addr}/{key}' --read 'http://{addr}/{key}' \
+      --server 'db=redis-server --bind 127.0.0.1 --port {port} --dir {dir} --appendonly yes --appendfsync always' \
+      -- ./shop --port {port} --redis {relay:db}
 
 usage:
-  jepsen-lite run [--seed N] [flags]    generate a plan, run it and check its history
   jepsen-lite run [flags] -- COMMAND    test your own HTTP service or worker, which COMMAND starts
+  jepsen-lite run [--seed N] [flags]    test Tenure itself with a generated plan
   jepsen-lite replay DIR|PLAN [flags]   run a saved plan again
   jepsen-lite shrink DIR|PLAN [flags]   remove faults from a plan while it still fails
   jepsen-lite check HISTORY [--out DIR] check a saved history
   jepsen-lite mutants [flags]           insert known bugs and verify that each is detected
   jepsen-lite version                   print the version
-
-flags of run:
-  --arena NAME     virtual (simulated, in virtual time) or process (real processes) (default virtual)
-  --workload LIST  workloads to run: %s;
-                   (default contended, plus batches and ttls for some seeds)
-  --faults LIST    fault kinds to inject: %s;
-                   (default chosen by the seed)
-  --duration D     length of the fault phase, in cluster time (default 1m)
-  --seed N         seed of the first plan (default random)
-  --for D          keep starting runs with consecutive seeds for this long, in real time
-  --timed          keep all clocks within the margin, so that claim A is always checked
 
 flags of run with a COMMAND:
   --work PATTERN   test a worker without requests: a regular expression for the lines that it prints,
@@ -47,7 +44,10 @@ flags of run with a COMMAND:
   --epoch NAME     header, or JSON path such as .epoch, with the lease's epoch or fencing token (default Tenure-Epoch)
   --owner NAME     header or JSON path with the {name} of the replica that holds that epoch
   --header 'NAME: VALUE'  request header; repeatable. {env:NAME} takes a secret from the environment
-  --relay NAME=HOST:PORT  a lock server or store that replicas reach at {relay:NAME}; repeatable
+  --server NAME=COMMAND   shell command that starts a fresh lock server or store for each run, behind
+                   {relay:NAME}. It has its own {port} or {addr}, {port2} and {dir}; repeatable
+  --no-server-restart     omit the scenario that kills and restarts these servers
+  --relay NAME=HOST:PORT  a server that is already running, which replicas reach at {relay:NAME}; repeatable
   --relay-host IP  where relays listen, for replicas in containers (default 127.0.0.1)
   --init TEXT      shell command that creates the cluster; it runs for r1 until it succeeds
   --ready URL      must return 2xx before a new or restarted replica gets requests (default wait 5s after --init)
@@ -57,7 +57,7 @@ flags of run with a COMMAND:
   --upgrade TEXT   the new release's COMMAND, in quotes: upgrade, inject faults into the mixed fleet, roll back
   --power-loss     kills remove unsynced data from {dir}, and kills of all replicas also from {shared};
                    needs Linux, and --out on a file system such as ext4
-  --fault-command TEXT    shell command that is a fault of your own, such as a restart of the lock server;
+  --fault-command TEXT    shell command that is a fault of your own, such as a failover of the lock server;
                    it runs three times or more, and must succeed within --start-timeout
   --kill TEXT      shell command that kills a replica instead of a signal, such as 'docker kill {name}';
                    COMMAND may then exit once it has started the replica
@@ -68,10 +68,12 @@ flags of run with a COMMAND:
   --replicas N     (default 3)
   --keys LIST      must hold no values (default k1 to k8, or fresh names if those hold values)
   --rate N         requests per second during random faults (default 100)
-  --duration D     about how long faults are injected (default 30s); scenarios can take longer
+  --duration D     about how long faults are injected (default 30s). From 30s on, a run has
+                   every scenario, and takes as long as they need
   --available D    limit for a takeover, and for recovery after the last fault (default 3 TTLs + 10s)
   --start-timeout D       limit for the service to start (default 1m, or 5s while it responds with 4xx)
-  --faults LIST    of partition, slow, throttle, reset, half-open, kill, pause, rollout and command (default all)
+  --faults LIST    of partition, slow, throttle, reset, half-open, kill, pause, rollout, server-restart
+                   and command (default all)
   --seed N, --plan FILE
 
 placeholders in commands, URLs, bodies and headers:
@@ -89,6 +91,17 @@ placeholders in commands, URLs, bodies and headers:
   {tenant}             stays as it is in COMMAND, for a --route of 'tenure host'
   {base64 TEXT}        in bodies: TEXT with its placeholders, encoded; reads may return numbers that way
   {delay_s} {delay_ms} {due} {due_ms}   in requests: --delay, and the due time in RFC 3339 or Unix ms
+
+flags of run without a COMMAND, which tests Tenure itself:
+  --arena NAME     virtual (simulated, in virtual time) or process (real processes) (default virtual)
+  --workload LIST  workloads to run: %s;
+                   (default contended, plus batches and ttls for some seeds)
+  --faults LIST    fault kinds to inject: %s;
+                   (default chosen by the seed)
+  --duration D     length of the fault phase, in cluster time (default 1m)
+  --seed N         seed of the first plan (default random)
+  --for D          keep starting runs with consecutive seeds for this long, in real time
+  --timed          keep all clocks within the margin, so that claim A is always checked
 
 flags of run and replay:
   --runs N         number of runs; stops at the first violation (default 1)
