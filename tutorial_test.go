@@ -90,7 +90,7 @@ func TestReadme(t *testing.T) {
 	if strings.Contains(output, "PROBLEM") {
 		t.Error("the fleet's status has a problem")
 	}
-	if !strings.Contains(output, "\nVIOLATION in seed 1") {
+	if !strings.Contains(output, "\nVIOLATION: ") {
 		longtest.Missed(t, "the chaos test was inconclusive")
 	}
 }

@@ -133,7 +133,7 @@ func TestDeployments(t *testing.T) {
 	if used := services["replace"].used; len(slices.Compact(slices.Sorted(slices.Values(used)))) != len(used) {
 		t.Errorf("replacements reuse an address or a directory: %q", used)
 	}
-	if o := outcomes["loss"]; !strings.Contains(o.logs.String(), "lost acknowledged writes") || !strings.Contains(o.logs.String(), "after:  rollout of r") {
+	if o := outcomes["loss"]; !strings.Contains(o.logs.String(), "lost acknowledged writes") || !strings.Contains(o.logs.String(), "was redeployed (rollout)") {
 		t.Errorf("a shutdown that loses writes:\n%s%s", &o.logs, &o.errs)
 	}
 }
@@ -197,7 +197,7 @@ func TestRolloutFindsAStaleReadThatAWriteWouldHide(t *testing.T) {
 	config := toyConfig(t, &earlyReleaser{platform: newPlatform()})
 	config.TTL, config.Duration, config.Available, config.Faults = 100*time.Millisecond, time.Second, time.Minute, []string{plan.Rollout}
 	o := together(t, map[string]jepsenlite.Config{"": config})[""]
-	if !strings.Contains(o.logs.String(), "had a stale read") || !strings.Contains(o.logs.String(), "after:  rollout of r") {
+	if !strings.Contains(o.logs.String(), "had a stale read") || !strings.Contains(o.logs.String(), "was redeployed (rollout)") {
 		t.Errorf("want a stale read after a rollout:\n%s%s", &o.logs, &o.errs)
 	}
 }
@@ -265,7 +265,7 @@ func TestReplicaThatCannotStartAgainIsAViolation(t *testing.T) {
 		configs[fault] = c
 	}
 	for fault, o := range together(t, configs) {
-		says := regexp.MustCompile(`(?s)1\. [^\n]*r\d did not start again \(unknown format\).*time: .*after:  ` + fault)
+		says := regexp.MustCompile(`(?s)VIOLATION: [^\n]*r\d did not start again \(unknown format\).*time: .*faults:   ` + fault)
 		if o.report == nil || o.report.Judgement.Verdict != check.Violated || !says.MatchString(o.logs.String()) || strings.Contains(o.errs.String(), "did not finish") {
 			t.Errorf("%s: want a violation:\n%s%s", fault, &o.logs, &o.errs)
 		}

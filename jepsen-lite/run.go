@@ -35,6 +35,9 @@ type Options struct {
 	Out    io.Writer // receives the plan and progress, and from RunPlan the report
 	Commit string    // of Tenure, if known; RunPlan records it
 	Replay string    // the command that runs the plan again
+
+	// Program names the tested program in the report of [RunFleet].
+	Program string
 }
 
 // RunPlan runs a plan against Tenure and checks its history. Violations are in the
@@ -108,11 +111,21 @@ func inProcesses(ctx context.Context, p *plan.Plan, o Options, w *history.Writer
 // Judge checks the history at path and writes the text report to out. Unless dir is
 // empty, it also writes the report's files there, and creates dir if necessary.
 func Judge(path, dir string, out io.Writer) (*report.Report, error) {
+	return judge(path, dir, "", out)
+}
+
+// judge is [Judge] for a program whose name is known.
+func judge(path, dir, program string, out io.Writer) (*report.Report, error) {
 	h, err := history.ReadFile(path)
 	if err != nil {
 		return nil, err
 	}
 	r := report.New(h, check.Judge(h))
+	r.Program = program
+	page := filepath.Join(filepath.Dir(path), report.HTMLFile)
+	if _, err := os.Stat(page); err == nil && filepath.Base(path) == HistoryFile {
+		r.Page = page // the run has written it
+	}
 	if dir != "" {
 		if err := os.MkdirAll(dir, 0o755); err != nil {
 			return nil, fmt.Errorf("create the report directory: %w", err)

@@ -19,7 +19,7 @@ func TestFirstRunOfTheGuide(t *testing.T) {
 	}
 	bin := build(t)
 	faulty := string(regexp.MustCompile(`jepsen-lite run (.*\\\n)+.* -stale-reads`).Find(guide))
-	for command, want := range map[string]string{faulty: "after:  partition of", strings.TrimSuffix(faulty, "-stale-reads"): "verdict: valid"} {
+	for command, want := range map[string]string{faulty: "could not reach", strings.TrimSuffix(faulty, "-stale-reads"): "verdict: valid"} {
 		t.Run(want, func(t *testing.T) {
 			t.Parallel()
 			expect(t, bin, command, want)

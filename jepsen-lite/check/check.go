@@ -53,6 +53,10 @@ type Finding struct {
 	Violations []Violation   `json:"violations,omitempty"`
 	More       int           `json:"more,omitempty"` // violations beyond those told
 	Took       time.Duration `json:"took_ns"`
+
+	// Overlaps has every period in which two replicas of a worker overlapped, from its start to its end.
+	// The first two lines of each are from these replicas. Violations has only the first overlaps.
+	Overlaps []Violation `json:"-"`
 }
 
 // violate adds a violation whose proof is the events.
@@ -62,6 +66,11 @@ func (f *Finding) violate(v Violation, events ...*history.Event) {
 		f.More++
 		return
 	}
+	f.Violations = append(f.Violations, f.proven(v, events...))
+}
+
+// proven returns v with its checker, and with the events as its proof.
+func (f *Finding) proven(v Violation, events ...*history.Event) Violation {
 	v.Checker = f.Checker
 	for i, e := range events {
 		if e == nil {
@@ -72,7 +81,7 @@ func (f *Finding) violate(v Violation, events ...*history.Event) {
 			v.From, v.To = e.T, e.T
 		}
 	}
-	f.Violations = append(f.Violations, v)
+	return v
 }
 
 // unknown says that nothing can be said, unless something bad was found.

@@ -88,7 +88,8 @@ func Explain(h *history.History, v Violation) Explanation {
 }
 
 func describeFault(s history.Span) string {
-	text := fmt.Sprintf("%s of %s from %s to %s", s.Event.F, strings.Join(s.Event.Targets, ", "), at(s.From), at(s.To))
+	name := strings.TrimSuffix(s.Event.F+" of "+strings.Join(s.Event.Targets, ", "), " of ")
+	text := fmt.Sprintf("%s from %s to %s", name, at(s.From), at(s.To))
 	if s.Event.F == "clock" {
 		text += fmt.Sprintf(", at %v times true time", s.Event.Rate)
 	}

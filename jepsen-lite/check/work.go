@@ -66,7 +66,7 @@ func (f *Finding) repeatedJobs(lines []*history.Event) {
 	}
 }
 
-// secondWorker reports the first overlap of each pair of replicas on one key.
+// secondWorker reports the first overlap of each pair of replicas on one key, and records all overlaps.
 func (f *Finding) secondWorker(terms *history.Terms, faults []history.Span, lines []*history.Event) {
 	printed := make(map[string]bool)
 	for _, e := range lines {
@@ -78,44 +78,44 @@ func (f *Finding) secondWorker(terms *history.Terms, faults []history.Span, line
 	for i, a := range replicas {
 		for _, b := range replicas[i+1:] {
 			pair := slices.DeleteFunc(slices.Clone(lines), func(e *history.Event) bool { return e.Node != a && e.Node != b })
-			chain := interleaved(pair, faults, silence)
-			if chain == nil {
-				continue
+			for n, chain := range interleaved(pair, faults, silence) {
+				first, last := chain[0], chain[len(chain)-1]
+				v := f.proven(Violation{
+					Rule: "K1", Claim: ClaimA, Key: first.Key, From: first.T, To: last.T,
+					Sentence: fmt.Sprintf("%s and %s both ran %s from %s to at least %s", a, b, first.Key, at(first.T), at(last.T)),
+					Amount:   fmt.Sprintf("their lines alternate %d times", len(chain)),
+				}, slices.Concat(chain[:2], chain[len(chain)-2:])...)
+				f.Overlaps = append(f.Overlaps, v)
+				if n == 0 {
+					v.To = proof(chain).T
+					f.violate(v)
+				}
 			}
-			first, last := chain[0], chain[len(chain)-1]
-			f.violate(Violation{
-				Rule: "K1", Claim: ClaimA, Key: first.Key, From: first.T, To: proof(chain).T,
-				Sentence: fmt.Sprintf("%s and %s both ran %s from %s to at least %s", a, b, first.Key, at(first.T), at(last.T)),
-				Amount:   fmt.Sprintf("their lines alternate %d times", len(chain)),
-			}, slices.Concat(chain[:2], chain[len(chain)-2:])...)
 		}
 	}
 }
 
-// interleaved returns the first stretch in which the lines of two replicas alternate often and long enough, or nil.
+// interleaved returns the stretches in which the lines of two replicas alternate often and long enough.
 // The count starts again when a replica has been silent or a fault begins, because the key can then
-// rightly have changed its owner.
-func interleaved(lines []*history.Event, faults []history.Span, silence time.Duration) (chain []*history.Event) {
+// rightly have changed its owner. An overlap that is already proven continues through a fault.
+func interleaved(lines []*history.Event, faults []history.Span, silence time.Duration) (chains [][]*history.Event) {
+	var chain []*history.Event
 	previous := make(map[string]*history.Event)
 	for _, e := range lines {
 		restart := previous[e.Node] == nil || e.Sent-previous[e.Node].T > silence
 		previous[e.Node] = e
 		for len(faults) > 0 && faults[0].From <= e.T {
 			faults = faults[1:]
-			restart = true
+			restart = restart || proof(chain) == nil
 		}
-		if restart && proof(chain) != nil {
-			return chain
-		} else if restart {
+		if restart {
+			chains = append(chains, chain)
 			chain = []*history.Event{e}
 		} else if last := chain[len(chain)-1]; e.Node != last.Node && e.Sent >= last.T {
 			chain = append(chain, e)
 		}
 	}
-	if proof(chain) == nil {
-		return nil
-	}
-	return chain
+	return slices.DeleteFunc(append(chains, chain), func(c []*history.Event) bool { return proof(c) == nil })
 }
 
 // proof returns the line with which a chain first alternates often and long enough, or nil.

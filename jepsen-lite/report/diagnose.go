@@ -13,20 +13,14 @@ import (
 	"example.com/tenure/jepsen-lite/plan"
 )
 
-// The causes that a history can show. Many mistakes look alike from outside, so most violations have none.
-const (
-	lateOverwrite = "the store accepted a write from an old owner. Check the epoch in the store (a fencing token), atomically with each write."
-	phantom       = "a write that is reported as refused (--refused or ErrRefused) can take effect, or the store is shared with another run."
-	noRecovery    = "the service does not recover from this fault, or needs longer than --available (Config.Available). See log/."
-)
-
 // A diagnosis is a violation in the user's terms.
 type diagnosis struct {
 	what, how string
 	at        time.Duration
 	faults    []history.Span // the recent ones, any of which can be the cause
 	quotes    []string       // a worker's lines
-	cause     string         // empty unless the evidence shows it
+	fault     *suspect       // nil if no fault came before it
+	cause     string
 	requests  []request
 }
 
@@ -92,10 +86,17 @@ func soleResponders(h *history.History) map[keyEpoch]string {
 
 func (d *diagnoser) diagnose(v check.Violation) diagnosis {
 	out := d.symptom(v)
-	out.at = v.To
-	if len(out.requests) > 0 && out.requests[0].Outcome == history.OK {
-		out.at = max(out.at, out.requests[0].Return)
+	if out.at == 0 {
+		out.at = v.To
+		if len(out.requests) > 0 && out.requests[0].Outcome == history.OK {
+			out.at = max(out.at, out.requests[0].Return)
+		}
+		out.fault = d.suspectAt(out.at)
 	}
+	if out.fault != nil && out.fault.Event.F == plan.ServerRestart && slices.Contains(forgetfulRules, v.Rule) {
+		out.cause = forgotten
+	}
+	out.cause = cmp.Or(out.cause, ruleCauses[v.Rule])
 	out.faults = d.recentFaults(out.at)
 	return out
 }
@@ -140,11 +141,8 @@ func (d *diagnoser) symptom(v check.Violation) diagnosis {
 		out.requests = d.requests(ops[wrong], ops...)
 	}
 	switch {
-	case v.Rule == "W9":
-		out.cause = lateOverwrite
 	case v.Rule == "L1" && d.Terms.Arena == plan.Fleet:
-		out.how = strings.Join(lastErrors(d.History, v.Key, v.To), "; ")
-		out.cause = noRecovery
+		out.how = strings.Join(lastErrors(d.History, v.Key, v.To), "\n")
 	case d.Terms.Model == history.ModelLater && v.Rule != "S2" && v.Rule != "W3", v.Rule == "W7" && !d.isSet():
 	case v.Rule == "W2" && len(ops) == 2 && !d.isSet():
 		return d.outdated(ops[0], ops[1])
@@ -152,11 +150,12 @@ func (d *diagnoser) symptom(v check.Violation) diagnosis {
 		return d.lost(ops[0], ops[1])
 	case v.Rule == "S2" && len(ops) == 2 && ops[0].Complete.Epoch != ops[1].Complete.Epoch:
 		slices.SortFunc(ops, func(a, b *history.Op) int { return cmp.Compare(a.Complete.Epoch, b.Complete.Epoch) })
-		out.what = fmt.Sprintf("%s was served by two owners: %s responded at %s", v.Key, d.who(ops[0]), seconds(ops[0].Return))
-		out.how = fmt.Sprintf("although %s had responded at %s", d.who(ops[1]), seconds(ops[1].Return))
+		out.what = "the epoch of " + v.Key + " fell"
+		out.how = fmt.Sprintf("%s responded at %s,\nalthough %s had responded at %s", d.who(ops[0]), seconds(ops[0].Return), d.who(ops[1]), seconds(ops[1].Return))
 		out.requests = d.requests(ops[0], ops[1])
-		if !d.outlived(ops[0], ops[1]) {
-			out.what = fmt.Sprintf("the epoch of %s fell: %s responded at %s", v.Key, d.who(ops[0]), seconds(ops[0].Return))
+		if d.outlived(ops[0], ops[1]) {
+			out.cause = lateResponse
+			out.what = v.Key + " was served by two owners"
 		}
 	case v.Rule == "W7" && len(ops) == 1:
 		twice := ops[0].Complete.Twice
@@ -166,8 +165,6 @@ func (d *diagnoser) symptom(v check.Violation) diagnosis {
 			out.how = fmt.Sprintf("write %d was sent once, through %s at %s; %s", twice[0].First, w.Invoke.Node, seconds(w.Call), out.how)
 			out.requests = d.requests(ops[0], w)
 		}
-	case v.Rule == "W3" && len(ops) > 0:
-		out.cause = phantom
 	case d.Terms.Arena != plan.Fleet:
 		out.cause = fmt.Sprintf("a bug that the %s checker detects: %s", v.Checker, byName()[v.Checker].Sees)
 	}
@@ -196,8 +193,10 @@ func (d *diagnoser) lost(before, read *history.Op) diagnosis {
 	again := d.seenAgain(read, missing)
 	if again != nil {
 		out.what = fmt.Sprintf("%s had a stale read, which lacked %s", key, list(missing))
+		out.cause = staleCopy
 	} else if isOlder(read, before) && d.outlived(read, before) {
 		out.what = fmt.Sprintf("%s was served by two owners: a read lacks the writes %s", key, list(missing))
+		out.cause = lateResponse
 	}
 	out.how = fmt.Sprintf("%s %s %d at %s; a read from %s lacked it at %s", d.who(before), verb, value, seconds(before.Return), d.who(read), seconds(read.Return))
 	if again != nil {
@@ -216,6 +215,7 @@ func (d *diagnoser) outdated(before, read *history.Op) diagnosis {
 	again := d.caughtUp(read)
 	if again != nil {
 		out.what = fmt.Sprintf("%s had a stale read: a later one returned %d", read.Invoke.Key, number(again))
+		out.cause = staleCopy
 	}
 	out.how = fmt.Sprintf("%s responded at %s; a read from %s returned %d at %s", d.who(before), seconds(before.Return), d.who(read), number(read), seconds(read.Return))
 	out.requests = d.requests(read, before, again)

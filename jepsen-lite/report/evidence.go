@@ -37,25 +37,6 @@ func (r request) colour() string {
 	return requestColour
 }
 
-// longestMatch limits the letters of a key or a job's ID in a box.
-const longestMatch = 16
-
-// text returns the label of the request's box. A worker's line would not leave room for the
-// other boxes, so its box has only what the pattern's group matched. Long IDs often share their start.
-func (r request) text() string {
-	if r.Invoke.Kind != history.Work {
-		return r.label
-	}
-	match := cmp.Or(r.Invoke.Req, r.Invoke.Key)
-	if letters := []rune(match); len(letters) > longestMatch {
-		match = "…" + string(letters[len(letters)-longestMatch:])
-	}
-	if r.Invoke.F == history.Done {
-		return "end of " + match
-	}
-	return match
-}
-
 func (r request) String() string {
 	return fmt.Sprintf("%s, for %s through %s from %v to %v", r.label, r.Invoke.Key, r.Invoke.Node, r.Call, r.Answered())
 }
@@ -114,9 +95,9 @@ type diagram struct {
 	Lanes          []lane
 }
 
-// diagram returns nil if no request is part of the proof.
+// diagram returns nil if no request is part of the proof. The timeline shows a worker's lines better.
 func (d *diagnosis) diagram() *diagram {
-	if len(d.requests) == 0 {
+	if len(d.requests) == 0 || len(d.quotes) > 0 {
 		return nil
 	}
 	type box struct {
@@ -126,7 +107,7 @@ func (d *diagnosis) diagram() *diagram {
 	}
 	var boxes []box
 	for _, r := range d.requests {
-		boxes = append(boxes, box{r.Invoke.Node, r.Call, r.Answered(), bar{Colour: r.colour(), Text: r.text(), Title: r.String()}})
+		boxes = append(boxes, box{r.Invoke.Node, r.Call, r.Answered(), bar{Colour: r.colour(), Text: r.label, Title: r.String()}})
 	}
 	for _, s := range d.faults {
 		boxes = append(boxes, box{"fault", s.From, s.To, bar{Colour: faultColour, Text: s.Event.F + " " + short(s.Event.Targets), Title: describe(&s)}})

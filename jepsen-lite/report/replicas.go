@@ -85,7 +85,7 @@ func (tl *timeline) replicaLanes(h *history.History, violations []check.Explanat
 		for _, r := range requests {
 			if r.Invoke.Node == name {
 				l.Bars = append(l.Bars, bar{
-					X: tl.x(r.Call), W: tl.w(r.Call, r.Answered()), Y: float64(l.Y + 3 + (len(keys)+1)*trackHeight), Colour: r.colour(), Full: r.text(), Title: r.String(),
+					X: tl.x(r.Call), W: tl.w(r.Call, r.Answered()), Y: float64(l.Y + 3 + (len(keys)+1)*trackHeight), Colour: r.colour(), Full: r.label, Title: r.String(),
 				})
 			}
 		}
@@ -94,12 +94,27 @@ func (tl *timeline) replicaLanes(h *history.History, violations []check.Explanat
 	return len(rows) * height
 }
 
+// shade marks the whole length of each overlap in the rows of its two replicas. The rows have this total height.
+func (tl *timeline) shade(overlaps []overlap, height int) {
+	for _, o := range overlaps[:min(len(overlaps), mostFaults)] {
+		title := fmt.Sprintf("%s overlap on %s from %s to %s", strings.Join(o.workers, " and "), o.Key, seconds(o.From), seconds(o.To))
+		for _, l := range tl.Lanes {
+			if slices.Contains(o.workers, l.Key) {
+				tl.Overlaps = append(tl.Overlaps, mark{X: tl.x(o.From), W: tl.w(o.From, o.To), Y: l.Y, H: height / len(tl.Lanes), Title: title})
+			}
+		}
+	}
+	if len(overlaps) > mostFaults {
+		tl.Cut = append(tl.Cut, fmt.Sprintf("only the %d longest overlaps are shaded", mostFaults))
+	}
+}
+
 // servingPeriods stands in for the tenures of a service without epochs. A period ends when its
 // replica has not served the key for half of the TTL. If the service forwards requests, a response
 // does not show the owner, and the period has none.
 func servingPeriods(h *history.History) map[string][]*check.Reign {
 	periods := make(map[string][]*check.Reign)
-	forwards := forwards(h)
+	forwards := !h.Terms.Tell(history.TellsWork) && forwards(h)
 	for key, ops := range h.ByKey() {
 		slices.SortFunc(ops, func(a, b *history.Op) int { return cmp.Compare(a.Answered(), b.Answered()) })
 		current := make(map[string]*check.Reign) // by replica

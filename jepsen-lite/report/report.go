@@ -31,7 +31,14 @@ const (
 type Report struct {
 	Judgement    check.Judgement
 	Explanations []check.Explanation
-	history      *history.History
+	// Program names the tested program in the page's title. It is optional.
+	Program string
+	// Page is the path of [HTMLFile], which [Report.Text] prints. [Report.WriteFiles] sets it.
+	Page string
+
+	history   *history.History
+	diagnoser *diagnoser
+	overlaps  []overlap
 }
 
 // New returns the report of a history that the checkers have evaluated.
@@ -39,6 +46,8 @@ func New(h *history.History, j check.Judgement) *Report {
 	h = withoutIdleFaults(h)
 	r := &Report{Judgement: j, history: h}
 	h.Ops = append(slices.Clip(h.Ops), linesAsOps(h)...)
+	r.diagnoser = newDiagnoser(h)
+	r.overlaps = r.diagnoser.overlaps(j.Findings)
 	for _, v := range j.Violations() {
 		r.Explanations = append(r.Explanations, check.Explain(h, v))
 	}
@@ -68,6 +77,7 @@ func (r *Report) WriteFiles(dir string) error {
 			return fmt.Errorf("write report: %w", err)
 		}
 	}
+	r.Page = filepath.Join(dir, HTMLFile)
 	return nil
 }
 
@@ -153,7 +163,7 @@ type junitReason struct {
 func (r *Report) JUnit(w io.Writer) error {
 	t := r.history.Terms
 	s := junitSuite{Name: fmt.Sprintf("jepsen-lite %s seed %d", t.Arena, t.Seed), Time: r.history.Last().Seconds()}
-	class, summary := "jepsen-lite."+t.Arena, strings.Join(r.summary(), "\n")
+	class, summary := "jepsen-lite."+t.Arena, strings.Join(r.fullSummary(), "\n")
 	findings := r.Judgement.Findings
 	if t.Arena == plan.Fleet {
 		findings = r.findings()
@@ -207,7 +217,7 @@ func (s *junitSuite) add(c junitCase) {
 func (r *Report) headline(checker string) string {
 	all := r.violations()
 	first := slices.IndexFunc(all, func(v check.Violation) bool { return v.Checker == checker })
-	return newDiagnoser(r.history).diagnose(all[first]).what
+	return r.diagnoser.diagnose(all[first]).what
 }
 
 // text explains all violations of a checker. It leaves their history to the page.
@@ -234,33 +244,34 @@ var page = template.Must(template.New("page").Funcs(template.FuncMap{
 
 // HTML writes the report as one page, which loads no other resources.
 func (r *Report) HTML(w io.Writer) error {
-	var main, all []*diagram
+	var main *diagram
+	var all []*diagram
 	var requests []request
-	for _, found := range r.mainDiagnoses() {
-		main = append(main, found.diagram())
+	if found := r.mainDiagnoses(); len(found) > 0 {
+		main = found[0].diagram()
 	}
-	d := newDiagnoser(r.history)
 	for _, x := range r.Explanations {
-		found := d.diagnose(x.Violation)
+		found := r.diagnoser.diagnose(x.Violation)
 		all = append(all, found.diagram())
 		requests = append(requests, found.requests...)
 	}
 	tl := r.timeline(requests)
 	return page.Execute(w, struct {
 		*Report
-		Terms          *history.Terms
-		Timeline       *timeline
-		Operations     int
-		Faults         int
-		Seconds        float64
-		Coverage       []check.Covered
-		Injected       string
-		Checkers       map[string]check.Checker
-		Findings       []check.Finding
-		Summary        []string
-		Fleet, Worker  bool
-		Main, Diagrams []*diagram // of the summary's violations, and of all
-	}{r, r.history.Terms, tl, len(r.history.Ops), len(r.history.Faults), tl.end.Seconds(), r.coverage(), r.injected(), byName(), r.findings(), r.summary(), r.isFleet(), r.isWorker(), main, all})
+		Terms         *history.Terms
+		Timeline      *timeline
+		Operations    int
+		Faults        int
+		Seconds       float64
+		Coverage      []check.Covered
+		Injected      string
+		Checkers      map[string]check.Checker
+		Findings      []check.Finding
+		Summary       []string
+		Fleet, Worker bool
+		Main          *diagram // of the summary's violation
+		Diagrams      []*diagram
+	}{r, r.history.Terms, tl, len(r.history.Ops), len(r.history.Faults), tl.end.Seconds(), r.coverage(), r.injected(), byName(), r.findings(), r.fullSummary(), r.isFleet(), r.isWorker(), main, all})
 }
 
 func byName() map[string]check.Checker {

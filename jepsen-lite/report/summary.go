@@ -18,35 +18,49 @@ import (
 // summaryItems limits the violations, or reasons, that a summary describes.
 const summaryItems = 3
 
-// summary returns the lines with which every report starts.
+// summary describes the verdict. Its lines are in order of importance, because a terminal shows only the first.
 func (r *Report) summary() []string {
-	var lines []string
+	seed := fmt.Sprintf(" (seed %d)", r.history.Terms.Seed)
 	switch r.Judgement.Verdict {
 	case check.Violated:
-		lines = r.violationSummary()
+		main := r.mainDiagnoses()
+		return slices.Concat([]string{"VIOLATION: " + main[0].what + seed}, r.explain(main[0], main[1:]), r.observations())
 	case check.Unknown:
-		lines = []string{"UNKNOWN: no violation was found, but the run did not test enough"}
-		reasons := slices.Concat(r.notes(history.NotAchieved), r.Judgement.Reasons, r.lastErrors())
-		for _, reason := range reasons[max(0, len(reasons)-4*summaryItems):] {
-			lines = append(lines, "  "+reason)
-		}
+		reasons := slices.Concat(r.Judgement.Reasons, insertEarly(r.notes(history.NotAchieved), r.lastErrors()))
+		lines := append([]string{"UNKNOWN: no violation was found, but the run did not test enough" + seed}, indent("", reasons)...)
 		if len(r.notes(history.Inconclusive)) > 0 { // these say why a fault has missed
 			lines = append(lines, indent("not tested: ", r.notes(history.Untested))...)
 		}
-	default:
-		unit := "operations"
-		if r.isWorker() {
-			unit = "lines"
-		}
-		lines = []string{fmt.Sprintf("VALID: no violation in %d %s", len(r.history.Ops), unit)}
-		if r.isFleet() && r.history.Terms.Coverage[check.AimedTakeovers] == 0 {
-			lines = append(lines, "  the plan required no takeover: that needs two replicas, and pauses or kills")
-		}
-		return slices.Concat(lines, r.observations(), indent("not tested: ", r.untested()))
+		return append(lines, r.observations()...)
 	}
-	lines = append(lines, r.observations()...)
-	if replay := r.history.Terms.Replay; replay != "" {
-		lines = append(lines, "replay: "+replay)
+	unit := "operations"
+	if r.isWorker() {
+		unit = "lines"
+	}
+	lines := []string{fmt.Sprintf("VALID: no violation in %d %s%s", len(r.history.Ops), unit, seed)}
+	if r.isFleet() && r.history.Terms.Coverage[check.AimedTakeovers] == 0 {
+		lines = append(lines, "  the plan required no takeover: that needs two replicas, and pauses or kills")
+	}
+	return append(lines, insertEarly(r.observations(), indent("not tested: ", r.untested()))...)
+}
+
+// fullSummary is the summary in the report's files.
+func (r *Report) fullSummary() []string {
+	return append(r.summary(), field("replay:", r.history.Terms.Replay)...)
+}
+
+// insertEarly inserts lines after the first few items of a list that grows with the length of the run.
+func insertEarly(list, lines []string) []string {
+	return slices.Insert(list, min(len(list), summaryItems), lines...)
+}
+
+// field aligns the values that are not empty after a label, each on its own line.
+func field(label string, values ...string) (lines []string) {
+	for _, value := range values {
+		if value != "" {
+			lines = append(lines, fmt.Sprintf("  %-9s %s", label, value))
+			label = ""
+		}
 	}
 	return lines
 }
@@ -112,13 +126,17 @@ func (r *Report) isFleet() bool {
 	return r.history.Terms.Arena == plan.Fleet || len(ops) > 0 && ops[0].Invoke.F == history.Put
 }
 
-// notes returns the distinct messages of the notes of one kind.
+// notes returns the distinct messages of the notes of one kind. Those that every run has come last.
 func (r *Report) notes(f string) (messages []string) {
 	for i := range r.history.Events {
 		if e := &r.history.Events[i]; e.Kind == history.Note && e.F == f && !slices.Contains(messages, e.Msg) {
 			messages = append(messages, e.Msg)
 		}
 	}
+	specific := func(note string) int {
+		return rank(!strings.HasPrefix(note, "disks: ") && !strings.HasPrefix(note, "clocks: "))
+	}
+	slices.SortStableFunc(messages, func(a, b string) int { return specific(a) - specific(b) })
 	return messages
 }
 
@@ -171,6 +189,9 @@ func (r *Report) violations() []check.Violation {
 	slices.SortStableFunc(violations, func(a, b check.Violation) int {
 		return cmp.Or(cmp.Compare(a.To, b.To), cmp.Compare(rank(a.Rule == "W2"), rank(b.Rule == "W2"))) // a missing write is the clearest proof
 	})
+	if len(r.overlaps) > 0 && violations[0].Rule == "K1" { // the first overlap is often the least serious
+		violations = slices.Insert(violations, 0, slices.MinFunc(r.overlaps, func(a, b overlap) int { return a.priority() - b.priority() }).Violation)
+	}
 	return violations
 }
 
@@ -182,13 +203,12 @@ func (r *Report) mainDiagnoses() (main []diagnosis) {
 	}
 	seen := make(map[symptom]bool)
 	var keys []string
-	d := newDiagnoser(r.history)
 	for _, v := range r.violations() {
 		if slices.Contains(keys, v.Key) || len(main) == summaryItems { // probably a consequence of the key's first violation
 			continue
 		}
 		keys = append(keys, v.Key)
-		found := d.diagnose(v)
+		found := r.diagnoser.diagnose(v)
 		s := symptom{rule: v.Rule}
 		if n := len(found.faults); n > 0 {
 			s.fault = found.faults[n-1].From
@@ -201,52 +221,36 @@ func (r *Report) mainDiagnoses() (main []diagnosis) {
 	return main
 }
 
-func (r *Report) violationSummary() []string {
-	violations := r.Judgement.Violations()
-	total := len(violations)
-	for _, f := range r.Judgement.Findings {
-		total += f.More
+// explain returns the fault, the likely cause and the evidence of one violation, and mentions the others.
+func (r *Report) explain(main diagnosis, others []diagnosis) []string {
+	when := field("while:", "no fault had been injected yet")
+	if main.fault != nil && main.fault.To < main.at {
+		when = field("after:", main.fault.String())
+	} else if main.fault != nil {
+		when = field("while:", main.fault.String())
 	}
-	first := slices.MinFunc(violations, func(a, b check.Violation) int { return cmp.Compare(a.To, b.To) })
-	header := fmt.Sprintf("VIOLATION %s/%s in seed %d", first.Checker, first.Rule, r.history.Terms.Seed)
-	if r.history.Terms.Arena == plan.Fleet {
-		header = fmt.Sprintf("VIOLATION in seed %d", r.history.Terms.Seed)
+	at := seconds(main.at)
+	if started := r.history.Terms.Started; !started.IsZero() {
+		at += ", which is " + started.Add(main.at).Format(timeOfDay)
 	}
-	if total > 1 {
-		header += fmt.Sprintf(", and %d more in this run", total-1)
+	var also, faults []string
+	for _, other := range others {
+		also = append(also, other.what)
 	}
-	lines := []string{header}
-	for i, found := range r.mainDiagnoses() {
-		lines = append(lines, fmt.Sprintf("%d. %s", i+1, found.what))
-		if found.how != "" {
-			lines = append(lines, "   "+found.how)
-		}
-		lines = append(lines, indent("   ", found.quotes)...)
-		if started := r.history.Terms.Started; !started.IsZero() {
-			lines = append(lines, fmt.Sprintf("   time:   %s, which is %s", seconds(found.at), started.Add(found.at).Format(timeOfDay)))
-		}
-		lines = append(lines, listFaults(found.faults)...)
-		if found.cause != "" {
-			lines = append(lines, "   likely: "+found.cause)
-		}
+	for _, s := range main.faults {
+		faults = append(faults, describe(&s))
 	}
-	return lines
+	return slices.Concat(when,
+		field("likely:", strings.Split(main.cause, "\n")...),
+		field("overlaps:", r.longestOverlaps()...),
+		field("evidence:", append(strings.Split(main.how, "\n"), main.quotes...)...),
+		field("time:", at),
+		field("also:", also...),
+		field("faults:", faults...))
 }
 
 // timeOfDay is the layout of a time that a reader looks for in logs.
 const timeOfDay = "2006-01-02 15:04:05.000 Z07:00"
-
-func listFaults(faults []history.Span) (lines []string) {
-	label := "   after:  "
-	if len(faults) == 0 {
-		return []string{label + "no recent fault"}
-	}
-	for _, s := range faults {
-		lines = append(lines, label+describe(&s))
-		label = strings.Repeat(" ", len(label))
-	}
-	return lines
-}
 
 func describe(s *history.Span) string {
 	text := s.Event.F

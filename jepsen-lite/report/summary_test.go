@@ -68,7 +68,7 @@ func summaryOf(t *testing.T, r *report.Report) (summary, rest string) {
 	if err := r.Text(&text); err != nil {
 		t.Fatal(err)
 	}
-	summary, rest, _ = strings.Cut(text.String(), "\n\n")
+	rest, summary, _ = strings.Cut(text.String(), "\n\n")
 	return summary, rest
 }
 
@@ -110,7 +110,15 @@ var mistakes = map[string]func(*script){
 	},
 }
 
-func TestSummaryNamesOnlyAProvenCause(t *testing.T) {
+func TestSummaryNamesTheLikelyCause(t *testing.T) {
+	causes := map[string]string{
+		"no fencing":               "the store accepted a write from an old owner",
+		"no seal":                  "the write was not durable, or a replica used an outdated copy",
+		"an early acknowledgement": "the write was not durable",
+		"a stale cache":            "a replica used an outdated copy",
+		"no gate":                  "the old owner responded after its lease had expired",
+		"a retry":                  "a retry or a new owner repeated",
+	}
 	all := paused()
 	for name, play := range mistakes {
 		s := paused()
@@ -120,13 +128,10 @@ func TestSummaryNamesOnlyAProvenCause(t *testing.T) {
 			play(s)
 		}
 		summary, rest := summaryOf(t, s.report(t, nil))
-		for _, want := range []string{"1. k ", " (epoch ", "after:  pause-holder of r1 from 1.00s to 3.00s", "replay: again"} {
+		for _, want := range []string{"VIOLATION: k ", " (epoch ", "faults:   pause-holder of r1 from 1.00s to 3.00s", "r1 was paused", causes[name], "replay:   again"} {
 			if !strings.Contains(summary, want) {
 				t.Errorf("the summary lacks %q:\n%s", want, summary)
 			}
-		}
-		if strings.Contains(summary, "likely: ") != (name == "no fencing") {
-			t.Errorf("%s: only a late write shows its cause:\n%s", name, summary)
 		}
 		if jargon := regexp.MustCompile(`claim|\bseal|\bgate|\b[WSRL][0-9]\b|[Tt]enure`).FindString(summary + rest); jargon != "" {
 			t.Errorf("the report says %q:\n%s\n%s", jargon, summary, rest)
@@ -135,7 +140,7 @@ func TestSummaryNamesOnlyAProvenCause(t *testing.T) {
 			t.Errorf("the report has raw history or a checker that cannot apply:\n%s", rest)
 		}
 	}
-	if summary, _ := summaryOf(t, all.report(t, nil)); strings.Count(summary, "\n") >= 20 || !strings.Contains(summary, "\n3. ") {
+	if summary, _ := summaryOf(t, all.report(t, nil)); strings.Count(summary, "\n") >= 20 || !regexp.MustCompile(`also: .*\n {12}\w`).MatchString(summary) {
 		t.Errorf("want three mistakes in at most 20 lines:\n%s", summary)
 	}
 }
@@ -151,9 +156,10 @@ func TestStarvedRunIsUnknown(t *testing.T) {
 				s.write(10, 20, "", 0, v)
 			}
 		}
-		summary, rest := summaryOf(t, s.report(t, map[string]int{check.AcknowledgedPercent: 10}))
+		r := s.report(t, map[string]int{check.AcknowledgedPercent: 10})
+		summary, rest := summaryOf(t, r)
 		if !strings.HasPrefix(summary, want) || strings.Contains(summary, "connection refused") != (want == "UNKNOWN") ||
-			!strings.Contains(rest, fmt.Sprint("acknowledged_percent ", acknowledged, " ")) {
+			!strings.Contains(pageOf(t, r), fmt.Sprint(`acknowledged_percent</td><td class="n">`, acknowledged, "<")) {
 			t.Errorf("%d%% acknowledged, want %s:\n%s\n%s", acknowledged, want, summary, rest)
 		}
 	}
@@ -195,7 +201,7 @@ func TestTwoOwnersNeedProof(t *testing.T) {
 	} {
 		s := paused()
 		play(s)
-		if summary, _ := summaryOf(t, s.report(t, nil)); !strings.Contains(summary, "1. "+want) {
+		if summary, _ := summaryOf(t, s.report(t, nil)); !strings.Contains(summary, "VIOLATION: "+want) {
 			t.Errorf("want %q:\n%s", want, summary)
 		}
 	}
@@ -222,7 +228,7 @@ func TestSummaryCountsExitsAndNoBypassedFault(t *testing.T) {
 	exit := history.Event{T: time.Second, Kind: history.Note, F: history.Exited, Node: "r1", Msg: "exit status 1"}
 	s.events = append(s.events, history.Event{T: time.Second, Kind: history.Note, F: history.Bypassed, ID: s.events[len(s.events)-1].ID}, exit, exit)
 	summary, rest := summaryOf(t, s.report(t, nil))
-	if !strings.Contains(summary, "exits of r1: 2 (the last with exit status 1)") || !strings.Contains(rest, "faults injected: 1 pause-holder\n") {
+	if !strings.Contains(summary, "exits of r1: 2 (the last with exit status 1)") || !strings.HasSuffix(rest, "faults injected: 1 pause-holder") {
 		t.Error(summary, rest)
 	}
 }
@@ -237,7 +243,7 @@ func TestLateWriteIsLikelyOnlyIfProven(t *testing.T) {
 		s.write(2100, 2110, "r2", 2, 3)
 		s.read(2200, "r2", 2, 1, 3)
 		s.read(4500, "r1", 3, 1, 2)
-		if summary, _ := summaryOf(t, s.report(t, nil)); strings.Contains(summary, "likely: the store accepted") != want {
+		if summary, _ := summaryOf(t, s.report(t, nil)); strings.Contains(summary, "likely:   the store accepted") != want {
 			t.Errorf("want a cause: %t\n%s", want, summary)
 		}
 	}
@@ -270,7 +276,7 @@ func TestUnknownShowsTheErrorsOfTheKey(t *testing.T) {
 	s.events = append(s.events, history.Event{T: 2 * time.Second, Kind: history.Note, F: history.NotAchieved, Key: "k", Msg: "no takeover"})
 	s.write(2500, 2600, "", 0, 9) // after the run has given up
 	summary, _ := summaryOf(t, s.report(t, map[string]int{check.AimedTakeovers: 1}))
-	want := "  last error for k, through r3 at 1.60s: 503: held by r2\n  earlier error for k, through r3 at 1.60s: 503: database is locked\nreplay"
+	want := "  last error for k, through r3 at 1.60s: 503: held by r2\n  earlier error for k, through r3 at 1.60s: 503: database is locked\n  report"
 	if !strings.Contains(summary, want) {
 		t.Error(summary)
 	}
@@ -302,12 +308,12 @@ func TestStaleReadIsNoLostWrite(t *testing.T) {
 		later [][]uint64 // the results of the reads after the wrong one
 		want  string
 	}{
-		"a set that catches up":      {"", [][]uint64{{1}, {1, 2}}, "1. k had a stale read"},
-		"a loss":                     {"", [][]uint64{{1}}, "1. k lost acknowledged writes: 2"},
-		"a loss that a cache hides":  {"", [][]uint64{{1, 2}, {1}}, "1. k lost acknowledged writes: 2"},
-		"a register that catches up": {history.ModelRegister, [][]uint64{{2}}, "1. k had a stale read"},
-		"a counter that catches up":  {history.ModelCounter, [][]uint64{{2}}, "1. k had a stale read"},
-		"a counter that stays":       {history.ModelCounter, [][]uint64{{1}}, "1. k lost an update"},
+		"a set that catches up":      {"", [][]uint64{{1}, {1, 2}}, "VIOLATION: k had a stale read"},
+		"a loss":                     {"", [][]uint64{{1}}, "VIOLATION: k lost acknowledged writes: 2"},
+		"a loss that a cache hides":  {"", [][]uint64{{1, 2}, {1}}, "VIOLATION: k lost acknowledged writes: 2"},
+		"a register that catches up": {history.ModelRegister, [][]uint64{{2}}, "VIOLATION: k had a stale read"},
+		"a counter that catches up":  {history.ModelCounter, [][]uint64{{2}}, "VIOLATION: k had a stale read"},
+		"a counter that stays":       {history.ModelCounter, [][]uint64{{1}}, "VIOLATION: k lost an update"},
 	} {
 		s := paused()
 		s.model = c.model
@@ -346,7 +352,7 @@ func TestFaultWithoutConnectionIsNotCounted(t *testing.T) {
 	for _, msg := range []string{"", history.NoConnection} {
 		s.span(100, 200, history.Event{Kind: history.Fault, F: "partition", Targets: []string{"r1>r2"}}, history.Event{Kind: history.Heal, Msg: msg})
 	}
-	if _, rest := summaryOf(t, s.report(t, nil)); !strings.Contains(rest, "faults injected: 1 partition, 1 pause-holder\n") {
+	if _, rest := summaryOf(t, s.report(t, nil)); !strings.HasSuffix(rest, "faults injected: 1 partition, 1 pause-holder") {
 		t.Error(rest)
 	}
 }
@@ -368,7 +374,7 @@ func TestStaleReadNamesAShortRollout(t *testing.T) {
 	s.span(1000, 1100, history.Event{Kind: history.Fault, F: "rollout", Targets: []string{"r1"}}, history.Event{Kind: history.Heal})
 	s.read(1150, "r1", 0)
 	s.read(2000, "r1", 0, 1)
-	if summary, _ := summaryOf(t, s.report(t, nil)); !strings.Contains(summary, "after:  rollout of r1") {
+	if summary, _ := summaryOf(t, s.report(t, nil)); !strings.Contains(summary, "faults:   rollout of r1") {
 		t.Errorf("the summary does not name the rollout:\n%s", summary)
 	}
 }
@@ -383,9 +389,9 @@ func TestSummaryListsTheRecentFaults(t *testing.T) {
 	s.read(13100, "r1", 1, 1)
 	s.span(14000, 15000, history.Event{Kind: history.Fault, F: "kill-holder", Targets: []string{"r1"}}, history.Event{Kind: history.Heal})
 	r := s.report(t, nil)
-	const want = `   time:   13.10s, which is 2026-01-02 03:04:13.101 Z
-   after:  rollout of r2 from 12.00s to 12.50s
-           exit of r3 from 12.70s (exit status 1)
+	const want = `  time:     13.10s, which is 2026-01-02 03:04:13.101 Z
+  faults:   rollout of r2 from 12.00s to 12.50s
+            exit of r3 from 12.70s (exit status 1)
 `
 	if summary, _ := summaryOf(t, r); !strings.Contains(summary, want) || strings.Contains(summary, "-holder") {
 		t.Errorf("want only the two recent faults:\n%s", summary)

@@ -5,9 +5,12 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"example.com/tenure/internal/input"
 	"example.com/tenure/jepsen-lite/check"
@@ -15,24 +18,71 @@ import (
 	"example.com/tenure/jepsen-lite/plan"
 )
 
-// Text writes the report for a terminal: a summary first, the verdict last. For a
-// user's service, it explains one violation and leaves the rest to the report's files.
+// The size of the terminal that a verdict fits in.
+const (
+	screenRows    = 23 // and one for the prompt
+	screenColumns = 80
+	mainLines     = 6 // of a summary; they take precedence over all later lines
+	mostLineRows  = 6 // of one line
+)
+
+// Text writes the report for a terminal. It ends with a verdict that fits on one screen. For a
+// user's service, it leaves all else to the report's files.
 // It escapes control characters that come from the history.
 func (r *Report) Text(w io.Writer) error {
 	var b strings.Builder
-	line := func(format string, args ...any) { fmt.Fprintln(&b, input.Escape(fmt.Sprintf(format, args...))) }
-	for _, text := range r.summary() {
-		line("%s", text)
+	if r.history.Terms.Arena != plan.Fleet {
+		r.writeDetails(&b)
 	}
-	line("")
-	explained := r.Explanations
-	if r.isFleet() && len(explained) > 0 {
-		first := slices.MinFunc(explained, func(a, b check.Explanation) int { return cmp.Compare(a.To, b.To) })
-		first.Around, first.Replay = nil, ""
-		explained = []check.Explanation{first}
+	cwd, _ := os.Getwd() // without it, the path stays absolute
+	page := r.Page
+	if relative, err := filepath.Rel(cwd, page); err == nil && filepath.IsLocal(relative) {
+		page = relative
 	}
-	for _, x := range explained {
-		fmt.Fprintln(&b, x)
+	head := []string{"faults injected: " + r.injected(), ""}
+	tail := slices.Concat(
+		field("report:", cmp.Or(page, "not written; pass --out DIR")),
+		field("replay:", r.history.Terms.Replay),
+		[]string{"verdict: " + string(r.Judgement.Verdict)})
+	for _, line := range slices.Concat(head, fit(r.summary(), screenRows-rows(tail...)), tail) {
+		fmt.Fprintln(&b, input.Escape(line))
+	}
+	_, err := io.WriteString(w, b.String())
+	return err
+}
+
+// rows returns how many rows of the screen the lines take.
+func rows(lines ...string) (n int) {
+	for _, line := range lines {
+		n += (utf8.RuneCountInString(input.Escape(line)) + screenColumns - 1) / screenColumns
+	}
+	return n
+}
+
+// fit shortens a summary to a number of rows. It truncates the later lines before it omits any.
+func fit(lines []string, free int) (kept []string) {
+	for i, line := range lines {
+		later := len(lines) - i - 1
+		if free <= 1 && later > 0 && i > 0 {
+			return append(kept, fmt.Sprintf("  ... and %d more lines in the report", later+1))
+		}
+		if i < mainLines {
+			later = min(later, mainLines-i)
+		}
+		if limit := max(1, min(free-later, mostLineRows)); rows(line) > limit {
+			line = fmt.Sprintf("%.*s...", limit*screenColumns-len("..."), input.Escape(line))
+		}
+		kept = append(kept, line)
+		free -= rows(line)
+	}
+	return kept
+}
+
+// writeDetails explains each violation, and lists the checkers and the coverage.
+func (r *Report) writeDetails(b *strings.Builder) {
+	line := func(format string, args ...any) { fmt.Fprintln(b, input.Escape(fmt.Sprintf(format, args...))) }
+	for _, x := range r.Explanations {
+		fmt.Fprintln(b, x)
 	}
 	for _, f := range r.findings() {
 		detail := ""
@@ -45,30 +95,17 @@ func (r *Report) Text(w io.Writer) error {
 		line("%-10s %-9s checked %d in %v%s", f.Checker, f.Verdict, f.Looked, f.Took.Round(time.Millisecond), detail)
 	}
 	for _, c := range r.coverage() {
-		if c.Wanted == 0 && r.isFleet() {
-			line("%-20s %d (no minimum)", c.Name, c.Seen)
-		} else {
-			line("%-20s %d of at least %d", c.Name, c.Seen, c.Wanted)
-		}
+		line("%-20s %d of at least %d", c.Name, c.Seen, c.Wanted)
 	}
-	line("faults injected: %s", r.injected())
 	for _, kind := range slices.Sorted(maps.Keys(r.history.Terms.Off)) {
 		line("fault %-12s off: %s", kind, r.history.Terms.Off[kind])
 	}
-	if r.Judgement.Verdict == check.Unknown {
-		for _, reason := range r.Judgement.Reasons {
-			line("inconclusive: %s", reason)
-		}
-	}
-	line("verdict: %s", r.Judgement.Verdict)
-	_, err := io.WriteString(w, b.String())
-	return err
 }
 
 // markdown writes the summary for a CI job's page. Text from the history stays in a code block.
 func (r *Report) markdown(w io.Writer) error {
 	text := fmt.Sprintf("### jepsen-lite: %s (seed %d)\n\n", r.Judgement.Verdict, r.history.Terms.Seed)
-	for _, line := range append(r.summary(), "faults injected: "+r.injected()) {
+	for _, line := range append(r.fullSummary(), "faults injected: "+r.injected()) {
 		text += "    " + input.Escape(line) + "\n"
 	}
 	_, err := io.WriteString(w, text+"\n")

@@ -38,6 +38,7 @@ type timeline struct {
 	Lanes              []lane
 	Leaders            []bar
 	Marks              []mark // violations
+	Overlaps           []mark
 	Cut                []string
 	scale              float64 // pixels per nanosecond
 	end                time.Duration
@@ -75,7 +76,7 @@ func (r *Report) timeline(requests []request) *timeline {
 	h := r.history
 	tl := &timeline{end: lastOfRun(h)}
 	tl.Width = min(mostWidth, max(leastWidth, int(tl.end.Seconds()*perSecond)))
-	if r.isFleet() && tl.end < 2*time.Minute {
+	if r.isFleet() && tl.end < 10*time.Minute {
 		tl.Width = leastWidth // the whole run fits on the first screen
 	}
 	tl.scale = float64(tl.Width) / float64(max(1, tl.end))
@@ -86,6 +87,7 @@ func (r *Report) timeline(requests []request) *timeline {
 		tl.Top, tl.BarHeight = tl.Top-18, trackHeight-2
 		height := tl.replicaLanes(h, r.Explanations, requests)
 		tl.Height = tl.Top + height + 12
+		tl.shade(r.overlaps, height)
 		for i, v := range r.Explanations {
 			tl.Marks = append(tl.Marks, mark{X: tl.x(v.To), W: 1.5, Y: tl.Top + height, H: 8, ID: fmt.Sprintf("v%d", i+1), Title: v.Sentence})
 		}

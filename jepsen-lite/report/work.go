@@ -1,28 +1,72 @@
 package report
 
 import (
+	"cmp"
 	"fmt"
+	"slices"
+	"strings"
 
 	"example.com/tenure/jepsen-lite/check"
 	"example.com/tenure/jepsen-lite/history"
+	"example.com/tenure/jepsen-lite/plan"
 )
-
-// takingTurns is the cause of an overlap of lines. The lines cannot show whether each is a job of its own.
-const takingTurns = "the lock did not keep the second replica out. But if each line is a job, and the replicas rightly take turns, " +
-	"match a job's start with --work and its end with --done, each with a group for its ID. Without a line at the end, pass --once."
-
-// outlastingLock is the cause of overlapping jobs of which one took longer than a lock lasts.
-const outlastingLock = "the job outlasted its lock. Renew the lock while the job runs, and stop the job if a renewal fails."
 
 // linesAsOps returns a worker's lines as operations, so that the page draws them like responses.
 func linesAsOps(h *history.History) (ops []history.Op) {
 	for i := range h.Events {
-		if e := h.Events[i]; e.Kind == history.Work {
-			e.Owner = e.Node
-			ops = append(ops, history.Op{Invoke: &e, Complete: &e, Outcome: history.OK, Call: e.Sent, Return: e.T})
+		if e := &h.Events[i]; e.Kind == history.Work {
+			ops = append(ops, history.Op{Invoke: e, Complete: e, Outcome: history.OK, Call: e.Sent, Return: e.T})
 		}
 	}
 	return ops
+}
+
+// An overlap is a period in which two replicas worked on one key.
+type overlap struct {
+	check.Violation
+	workers []string
+	fault   *suspect
+}
+
+func (d *diagnoser) newOverlap(v check.Violation) overlap {
+	workers := []string{d.byLine[v.Lines[0]].Invoke.Node, d.byLine[v.Lines[1]].Invoke.Node}
+	slices.Sort(workers)
+	return overlap{v, workers, d.suspectAt(v.From, workers...)}
+}
+
+// overlaps returns all overlaps of a worker, the longest first.
+func (d *diagnoser) overlaps(findings []check.Finding) (all []overlap) {
+	for _, f := range findings {
+		for _, v := range f.Overlaps {
+			all = append(all, d.newOverlap(v))
+		}
+	}
+	slices.SortStableFunc(all, func(a, b overlap) int { return cmp.Compare(b.To-b.From, a.To-a.From) })
+	return all
+}
+
+// priority is lowest for the overlaps that say most about their cause. An overlap before the first fault explains all
+// others. One after a restart often shows only that an old owner has never stopped.
+func (o overlap) priority() int {
+	if o.fault == nil {
+		return -1
+	}
+	return rank(o.fault.Event.F != plan.KillHolder && o.fault.Event.F != plan.Rollout)
+}
+
+// longestOverlaps lists the longest overlap of each scenario, so that one mistake does not hide another.
+func (r *Report) longestOverlaps() (lines []string) {
+	var scenarios, parts []string
+	for _, o := range r.overlaps {
+		if name := o.fault.scenario(); !slices.Contains(scenarios, name) {
+			scenarios = append(scenarios, name)
+			parts = append(parts, fmt.Sprintf("%.1fs after %s", (o.To-o.From).Seconds(), name))
+		}
+	}
+	for pair := range slices.Chunk(parts, 2) {
+		lines = append(lines, strings.Join(pair, ", "))
+	}
+	return lines
 }
 
 // quoteLines is [diagnoser.symptom] for a worker.
@@ -33,17 +77,37 @@ func (d *diagnoser) quoteLines(v check.Violation) diagnosis {
 		out.quotes = append(out.quotes, fmt.Sprintf("%s at %s | %s", op.Invoke.Node, seconds(op.Return), op.Invoke.Msg))
 		out.requests = append(out.requests, request{Op: op, label: op.Invoke.Msg, wrong: i == len(v.Lines)-1})
 	}
-	switch v.Rule {
-	case "K1":
-		out.cause = takingTurns
-	case "K2":
-		out.cause = noRecovery
-	case "K4":
-		if v.From-out.requests[0].Call > d.Terms.TTL*3/4 {
-			out.cause = outlastingLock
-		}
+	if v.Rule != "K1" && v.Rule != "K4" {
+		return out
+	}
+	o := d.newOverlap(v)
+	out.at = v.From
+	out.fault = o.fault
+	out.cause = d.whyOverlap(o)
+	if v.Rule == "K1" {
+		length := out.requests[len(out.requests)-1].Return - v.From
+		worked := strings.TrimSuffix("worked on "+v.Key, " on work") // that key stands for a pattern without a group
+		out.what = fmt.Sprintf("%s both %s for at least %.1fs", strings.Join(o.workers, " and "), worked, length.Seconds())
 	}
 	return out
+}
+
+// whyOverlap chooses the likely cause of an overlap by its fault.
+func (d *diagnoser) whyOverlap(o overlap) string {
+	jobs := d.Terms.Done
+	switch {
+	case jobs && o.From-d.byLine[o.Lines[0]].Call > d.Terms.TTL*3/4:
+		return outlastingLock
+	case o.fault == nil && !jobs:
+		return noExclusion + takingTurns
+	case o.fault == nil, o.fault.To < o.From-recentTTLs*d.Terms.TTL:
+		return noExclusion
+	case jobs && o.fault.Event.F == plan.PauseHolder:
+		return blindRelease
+	case !o.fault.involved && replicaName.MatchString(o.fault.victim):
+		return bystander
+	}
+	return strings.Replace(faultWords[o.fault.Event.F].cause, "the old owner", o.fault.victim, 1)
 }
 
 func (r *Report) isWorker() bool { return r.history.Terms.Tell(history.TellsWork) }
