@@ -17,22 +17,30 @@ const (
 	overlappingShare = 5 // one in so many jobs that are long enough to show an overlap
 )
 
+// delayUnderLoad is how long an overloaded machine may keep a replica from printing a line.
+const delayUnderLoad = 500 * time.Millisecond
+
 // A job is the lines at its start and its end. It certainly ran from start.T to end.Sent.
 type job struct {
-	start, end *history.Event
-	until      time.Duration // it must have held its lock from start.T until then
+	start, end  *history.Event
+	until       time.Duration // it must have held its lock from start.T until then
+	previousEnd time.Duration // of the last job that its replica had finished at its start
 }
 
 // finishedJobs returns the jobs by their start. One without an end may have been aborted at any time.
 func finishedJobs(lines []*history.Event) (jobs []job) {
 	type id struct{ replica, job string }
-	running := make(map[id]*history.Event)
+	running := make(map[id]job)
+	ended := make(map[string]time.Duration) // by replica
 	for _, e := range lines {
 		name := id{e.Node, e.Req}
 		if e.F != history.Done {
-			running[name] = e
-		} else if start := running[name]; start != nil {
-			jobs = append(jobs, job{start, e, e.Sent})
+			running[name] = job{start: e, previousEnd: ended[e.Node]}
+		} else if j, ok := running[name]; ok {
+			j.end = e
+			j.until = e.Sent
+			ended[e.Node] = e.Sent
+			jobs = append(jobs, j)
 			delete(running, name)
 		}
 	}
@@ -42,20 +50,23 @@ func finishedJobs(lines []*history.Event) (jobs []job) {
 
 // excusedBy reports whether a fault can have made a correct job run beyond its lock. A pause does so,
 // and also a pause or a delayed response between the grant of the lock and the job's start.
-func (j job) excusedBy(s history.Span, ttl time.Duration) bool {
+func (j job) excusedBy(s history.Span, terms *history.Terms) bool {
 	hit := slices.Contains(s.Event.Targets, j.start.Node)
 	delayed := slices.ContainsFunc(s.Event.Targets, func(link string) bool { return strings.HasSuffix(link, ">"+j.start.Node) })
 	switch {
-	case s.From > j.end.T || j.start.T-s.To > ttl/2:
+	case !j.near(s, terms.TTL):
 		return false
 	case s.Event.F == "pause-holder":
-		return hit && !j.heldBy(s)
+		// A replica that was paused in its previous job has asked for the lock since. A second thread
+		// with an expired grant would have started immediately.
+		askedAgain := terms.Version >= 9 && j.previousEnd > s.From && j.start.Sent-s.To >= history.ShortestOverlap
+		return hit && !j.heldBy(s) && !askedAgain
 	case s.Event.F == "kill-holder":
 		return hit && s.From > j.start.Sent
 	case s.Event.F == "slow", s.Event.F == "throttle":
 		return delayed && s.From < j.start.T
 	}
-	return delayed && s.From < j.start.T && s.To-j.start.T < ttl/4 // the end of a partition releases the response
+	return delayed && s.From < j.start.T && s.To-j.start.T < terms.TTL/4 // the end of a partition releases the response
 }
 
 // heldBy reports whether a fault is the short pause with which a scenario has held the job open.
@@ -63,39 +74,87 @@ func (j job) heldBy(s history.Span) bool {
 	return s.Event.Req != "" && s.Event.Req == j.start.Req && slices.Contains(s.Event.Targets, j.start.Node) && j.start.T <= s.From && s.From <= j.end.Sent
 }
 
-// limitHeldJobs counts a held job only while its lock certainly lasts, which is half a TTL. A job may release
-// its lock up to [history.ShortestOverlap] before it prints its end. So the pause counts only if it came
-// that long before even the shortest job of the run would have ended.
-func limitHeldJobs(h *history.History, jobs []job) {
-	shortest := h.Last()
-	for _, j := range jobs {
-		shortest = min(shortest, j.end.T-j.start.Sent)
+// delayedBy reports whether a fault can have delayed the release of the job's lock, and so a line after it.
+func (j job) delayedBy(s history.Span, ttl time.Duration) bool {
+	onLink := func(link string) bool {
+		return strings.HasPrefix(link, j.start.Node+">") || strings.HasSuffix(link, ">"+j.start.Node)
 	}
+	return j.near(s, ttl) && (s.Event.F == "server-restart" || s.Event.F == "command" || slices.ContainsFunc(s.Event.Targets, onLink))
+}
+
+// near reports whether a fault was active during the job, or up to half a TTL before it.
+func (j job) near(s history.Span, ttl time.Duration) bool {
+	return s.From <= j.end.T && j.start.T-s.To <= ttl/2
+}
+
+// limitDisturbedJobs removes the time that a fault may have put between a job's work and its last line,
+// which can follow the release of the lock. It assumes that each job works as long as the run's shortest one.
+func limitDisturbedJobs(h *history.History, jobs []job, shortest time.Duration) {
 	for _, s := range h.Faults {
 		for i, j := range jobs {
+			earliestEnd := j.start.Sent + shortest
 			switch {
-			case !j.heldBy(s):
-			case s.From-j.start.Sent+history.ShortestOverlap < shortest:
+			case j.heldBy(s) && s.From+history.ShortestOverlap < earliestEnd: // its lock lasts half a TTL without a renewal
 				jobs[i].until = min(j.until, s.To, j.start.Sent+h.Terms.TTL/2)
-			default:
+			case j.heldBy(s): // it may have released its lock before the pause
 				jobs[i].until = j.start.T
+			case j.delayedBy(s, h.Terms.TTL):
+				jobs[i].until = min(j.until, max(s.From, earliestEnd))
 			}
 		}
 	}
 }
 
-// overlappingJobs is K4. It reports the first long overlap, or else the longest of many short ones.
+// overlappingJobs is K4.
 func (f *Finding) overlappingJobs(h *history.History, lines []*history.Event) {
 	jobs := slices.DeleteFunc(finishedJobs(lines), func(j job) bool {
-		return slices.ContainsFunc(h.Faults, func(s history.Span) bool { return j.excusedBy(s, h.Terms.TTL) })
+		return slices.ContainsFunc(h.Faults, func(s history.Span) bool { return j.excusedBy(s, h.Terms) })
 	})
 	if len(jobs) < 2 {
 		f.unknown("fewer than two jobs printed their start and their end without being disturbed")
 	}
-	limitHeldJobs(h, jobs)
-	var proof [2]job
-	var longest time.Duration
-	overlaps, visible := 0, 0
+	shortest := h.Last()
+	for _, j := range jobs {
+		shortest = min(shortest, j.end.T-j.start.Sent)
+	}
+	limitDisturbedJobs(h, jobs, shortest)
+	proof, longest, overlaps := provenOverlap(h, jobs)
+	if longest == 0 {
+		return
+	}
+	if explainedByLoad(h, jobs, shortest) {
+		f.unknown("jobs seem to overlap for %v, but the overloaded machine may have delayed the lines at their ends", longest.Round(time.Millisecond))
+		return
+	}
+	a, b := proof[0], proof[1]
+	events := []*history.Event{a.start, b.start, a.end, b.end}
+	slices.SortStableFunc(events, func(a, b *history.Event) int { return cmp.Compare(a.T, b.T) })
+	f.violate(Violation{
+		Rule: "K4", Claim: ClaimA, Key: a.start.Key, From: b.start.T, To: min(a.end.T, b.end.T),
+		Sentence: fmt.Sprintf("job %s on %s and job %s on %s ran at the same time, for at least %v",
+			a.start.Req, a.start.Node, b.start.Req, b.start.Node, longest.Round(time.Millisecond)),
+		Amount: fmt.Sprintf("%d of %d jobs started while another replica ran one", overlaps, len(jobs)),
+	}, events...)
+}
+
+// explainedByLoad reports whether the machine was overloaded, and late last lines could cause all overlaps. It shortens the jobs.
+func explainedByLoad(h *history.History, jobs []job, shortest time.Duration) bool {
+	if !slices.ContainsFunc(h.Events, func(e history.Event) bool { return e.Kind == history.Note && e.F == history.Overloaded }) {
+		return false
+	}
+	for i, j := range jobs {
+		if j.until == j.end.Sent {
+			jobs[i].until = min(j.until, max(j.start.Sent+shortest, j.until-delayUnderLoad))
+		}
+	}
+	_, longest, _ := provenOverlap(h, jobs)
+	return longest == 0
+}
+
+// provenOverlap returns the first long overlap, or else the longest of many short ones, and the number of
+// overlaps. Without a proof, the length is 0.
+func provenOverlap(h *history.History, jobs []job) (proof [2]job, longest time.Duration, overlaps int) {
+	visible := 0
 	latest := make(map[string]job) // by replica: the job that ends last, of those that have started
 	for _, j := range jobs {
 		rival, length := longestOverlap(h, j, latest)
@@ -113,17 +172,9 @@ func (f *Finding) overlappingJobs(h *history.History, lines []*history.Event) {
 		}
 	}
 	if longest < history.ShortestOverlap && (overlaps < fewestOverlaps || overlaps*overlappingShare < visible) {
-		return
+		longest = 0
 	}
-	a, b := proof[0], proof[1]
-	events := []*history.Event{a.start, b.start, a.end, b.end}
-	slices.SortStableFunc(events, func(a, b *history.Event) int { return cmp.Compare(a.T, b.T) })
-	f.violate(Violation{
-		Rule: "K4", Claim: ClaimA, Key: a.start.Key, From: b.start.T, To: min(a.end.T, b.end.T),
-		Sentence: fmt.Sprintf("job %s on %s and job %s on %s ran at the same time, for at least %v",
-			a.start.Req, a.start.Node, b.start.Req, b.start.Node, longest.Round(time.Millisecond)),
-		Amount: fmt.Sprintf("%d of %d jobs started while another replica ran one", overlaps, len(jobs)),
-	}, events...)
+	return proof, longest, overlaps
 }
 
 // longestOverlap returns the earlier job of another replica that has run longest together with j.

@@ -52,12 +52,13 @@ func outcome(j check.Judgement) string {
 }
 
 func TestJobs(t *testing.T) {
-	// r1's job runs from 20 s to 24 s, and r2 has one in its second half.
+	// r1's job runs from 20 s to 24 s, and r2 starts one in the middle of it.
 	during := func(kind, target string, from, to time.Duration) func(*workLog) {
 		return func(l *workLog) {
-			l.turns(0, 0)
+			l.job("r1", 100, 4100)
+			l.job("r2", 4100, 8100)
 			l.job("r1", 20000, 24000)
-			l.job("r2", 22000, 23000)
+			l.job("r2", 22000, 26000)
 			l.faultAt(kind, target, from, to)
 		}
 	}
@@ -84,12 +85,81 @@ func TestJobs(t *testing.T) {
 		"a start without a grant":     {during("partition", "db>r1", 17000, 29000), "K4"},
 		"a partition in the job":      {during("partition", "db>r1", 20500, 23500), "K4"},
 		"a shutdown in the job":       {during("rollout", "r1", 20500, 24500), "K4"},
-		"a stall of the machine":      {during(history.Stall, "", 22000, 22900), "valid"},
+		"a stall of the machine":      {during(history.Stall, "", 22000, 23900), "valid"},
 	} {
 		l := new(workLog)
 		c.play(l)
 		if j := l.judge(history.Terms{Done: true}); outcome(j) != c.want {
 			t.Errorf("%s: got %s, want %s: %q", name, outcome(j), c.want, j.Reasons)
+		}
+	}
+}
+
+// The job prints its end after a release that waits for the server.
+func TestDelayedReleaseIsNoOverlap(t *testing.T) {
+	for _, c := range []struct{ kind, target, want string }{
+		{"partition", "db>r1", "valid"},
+		{"partition", "r1>db", "valid"},
+		{"half-open", "r1>db", "valid"},
+		{"slow", "r1>db", "valid"},
+		{"server-restart", "db", "valid"},
+		{"command", "", "valid"},
+		{"partition", "db>r3", "K4"},
+		{"rollout", "r1", "K4"},
+	} {
+		l := new(workLog)
+		l.turns(0, 0)
+		l.job("r1", 20000, 24000)
+		l.job("r2", 22000, 22300)
+		l.faultAt(c.kind, c.target, 20100, 23990)
+		if j := l.judge(history.Terms{Done: true}); outcome(j) != c.want {
+			t.Errorf("%s of %s: got %s, want %s: %q", c.kind, c.target, outcome(j), c.want, j.Reasons)
+		}
+	}
+}
+
+// r1 resumes a late job at 20.03 s, while a pause holds the job of r2 open. Then a third job starts.
+func TestHeldJob(t *testing.T) {
+	for name, c := range map[string]struct {
+		third           string
+		start, shortest time.Duration
+		held, want      string
+	}{
+		"the lock was released":           {"r3", 20100, 300, "r2-20000", "K4"},
+		"the late replica takes it again": {"r1", 20300, 300, "r2-20000", "K4"},
+		"a thread may have an old grant":  {"r1", 20060, 300, "r2-20000", "valid"},
+		"the lock may have expired":       {"r3", 20900, 300, "r2-20000", "valid"},
+		"the held job may have unlocked":  {"r3", 20100, 50, "r2-20000", "valid"},
+		"the pause was for another job":   {"r3", 20100, 300, "r2-19000", "valid"},
+		"an ordinary pause":               {"r3", 20100, 300, "", "valid"},
+	} {
+		l := new(workLog)
+		l.turns(0, 0)
+		l.job("r3", 15000, 15000+c.shortest)
+		l.job("r1", 18000, 20050)
+		l.faultAt("pause-holder", "r1", 18020, 20030)
+		l.job("r2", 20000, 22010)
+		l.faultAt("pause-holder", "r2", 20020, 22000)
+		l.Faults[1].Event.Req = c.held
+		l.job(c.third, c.start, c.start+500)
+		if j := l.judge(history.Terms{Version: 9, Done: true}); outcome(j) != c.want {
+			t.Errorf("%s: got %s, want %s: %q", name, outcome(j), c.want, j.Reasons)
+		}
+	}
+}
+
+func TestOverloadCanExplainALateEnd(t *testing.T) {
+	for _, c := range []struct {
+		firstEnd, secondStart time.Duration
+		want                  string
+	}{{20600, 20300, "unknown"}, {21500, 20300, "K4"}, {20300, 20020, "K4"}} {
+		l := new(workLog)
+		l.Events = append(l.Events, history.Event{Kind: history.Note, F: history.Overloaded, Msg: "overloaded"})
+		l.turns(0, 0)
+		l.job("r1", 20000, c.firstEnd)
+		l.job("r2", c.secondStart, c.secondStart+300)
+		if j := l.judge(history.Terms{Done: true}); outcome(j) != c.want {
+			t.Errorf("%+v: got %s: %q", c, outcome(j), j.Reasons)
 		}
 	}
 }
