@@ -9,7 +9,10 @@ The holder of the lock prints "sending job ID". It is correct unless --bug selec
   never-check    takes the lock once, and never renews it
                  (https://github.com/liuliqiang/redisbeat/issues/51)
   late-claim     claims a job after it has run, so a paused holder repeats its successor's job
+  trust-watch    leads until a renewal is refused, or Redis announces a new leader
+  predecessor    waits in a queue, and leads as soon as the candidate before it has left
   own-lock       with --jobs, puts its process ID into the lock's name
+  blind-release  with --jobs, deletes the lock without checking its token
 
 With --jobs, the replicas take turns: each takes the lock for one job, and prints its start and its end.
 A --period above the TTL makes the job outlast its lock.
@@ -18,9 +21,11 @@ With --renew-every, the holder prints "leading", and trusts its lease between tw
 That is correct unless Redis forgets the lock, as in a restart without persistence.
 """
 import argparse
+import contextlib
 import itertools
 import os
 import socket
+import threading
 import time
 from io import BufferedRWPair
 from typing import Optional
@@ -73,15 +78,20 @@ def holds(redis: Redis, ttl_ms: int, bug: str, held: bool) -> bool:
     return redis.call("SET", "lock", token, "NX", "PX", ttl_ms) == "OK"
 
 
-def take_turns(redis: Redis, ttl_ms: int, period: float, lock: str) -> None:
+def take_turns(redis: Redis, ttl_ms: int, period: float, bug: str, unlock_first: bool) -> None:
     token = os.getpid()
+    lock = f"lock-{token}" if bug == "own-lock" else "lock"
+    release = ("DEL", lock) if bug == "blind-release" else ("EVAL", RELEASE, 1, lock, token)
     for number in itertools.count():
         try:
             if redis.call("SET", lock, token, "NX", "PX", ttl_ms) == "OK":
                 print(f"starting job {token}-{number}")
                 time.sleep(period)
+                if unlock_first:
+                    redis.call(*release)
                 print(f"finished job {token}-{number}")
-                redis.call("EVAL", RELEASE, 1, lock, token)
+                if not unlock_first:
+                    redis.call(*release)
         except OSError:
             pass
         time.sleep(0.05)
@@ -103,6 +113,49 @@ def lead(redis: Redis, ttl_ms: int, period: float, renew_every: float) -> None:
         time.sleep(period)
 
 
+def trust_watch(redis: Redis, ttl_ms: int, period: float) -> None:
+    leading = threading.Event()
+    announcement = f"leader-{os.getpid()}"
+
+    def campaign() -> None:
+        while True:
+            with contextlib.suppress(OSError):
+                if holds(redis, ttl_ms, "", False):
+                    leading.set()
+                    redis.call("PUBLISH", "news", announcement)
+                else:
+                    leading.clear()
+            time.sleep(0.2)
+
+    def watch() -> None:
+        while True:
+            with contextlib.suppress(OSError), socket.create_connection(redis.address) as connection:
+                connection.sendall(b"SUBSCRIBE news\r\n")
+                for line in connection.makefile():
+                    if line.startswith("leader-") and line.strip() != announcement:
+                        leading.clear()
+            time.sleep(0.2)
+
+    for task in campaign, watch:
+        threading.Thread(target=task, daemon=True).start()
+    while leading.wait():
+        print("sending job", 0)
+        time.sleep(period)
+
+
+def follow_predecessor(redis: Redis, ttl_ms: int, period: float) -> None:
+    while True:
+        with contextlib.suppress(OSError):
+            place = int(redis.call("INCR", "places"))
+            redis.call("SET", place, "taken", "PX", ttl_ms)
+            ahead = [other for other in range(place) if redis.call("EXISTS", other) == "1"]
+            while redis.call("PEXPIRE", place, ttl_ms) == "1":
+                if not ahead or redis.call("EXISTS", ahead[-1]) == "0":
+                    print("sending job", 0)
+                time.sleep(period)
+        time.sleep(0.1)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser()
     parser.add_argument("--redis", required=True)
@@ -110,13 +163,18 @@ def main() -> None:
     parser.add_argument("--period", type=float, default=0.05, help="seconds for each job")
     parser.add_argument("--bug", default="")
     parser.add_argument("--jobs", action="store_true")
+    parser.add_argument("--unlock-first", action="store_true", help="print the end of a job after the release")
     parser.add_argument("--renew-every", type=float, default=0, help="seconds")
     args = parser.parse_args()
     redis = Redis(args.redis, args.ttl_ms / 4000)
     if args.jobs:
-        take_turns(redis, args.ttl_ms, args.period, f"lock-{os.getpid()}" if args.bug == "own-lock" else "lock")
+        take_turns(redis, args.ttl_ms, args.period, args.bug, args.unlock_first)
     if args.renew_every:
         lead(redis, args.ttl_ms, args.period, args.renew_every)
+    if args.bug == "trust-watch":
+        trust_watch(redis, args.ttl_ms, args.period)
+    if args.bug == "predecessor":
+        follow_predecessor(redis, args.ttl_ms, args.period)
     held = False
     while True:
         try:
