@@ -32,5 +32,8 @@ func (r *run) estimate() time.Duration {
 			sum += time.Second
 		}
 	}
+	if c.Done != nil { // the run watches jobs for a TTL after each fault
+		sum += time.Duration(min(len(p.Aimed), 10)+c.Replicas) * c.TTL
+	}
 	return sum.Round(5 * time.Second)
 }

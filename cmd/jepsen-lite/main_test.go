@@ -2,8 +2,14 @@ package main
 
 import (
 	"errors"
+	"fmt"
 	"io"
+	"log"
+	"net/http"
+	"os"
 	"os/exec"
+	"os/signal"
+	"syscall"
 	"testing"
 
 	"github.com/rogpeppe/go-internal/testscript"
@@ -40,7 +46,17 @@ func TestExitCodes(t *testing.T) {
 
 func TestMain(m *testing.M) {
 	runIfKeeper()
-	testscript.Main(m, map[string]func(){"jepsen-lite": main})
+	testscript.Main(m, map[string]func(){"jepsen-lite": main, "test-server": testServer})
+}
+
+// testServer listens on the address in its first argument, and prints its process ID. With a second
+// argument, it ignores SIGTERM.
+func testServer() {
+	if len(os.Args) > 2 {
+		signal.Ignore(syscall.SIGTERM)
+	}
+	fmt.Println("pid", os.Getpid())
+	log.Fatal(http.ListenAndServe(os.Args[1], nil))
 }
 
 // The command as a person uses it.

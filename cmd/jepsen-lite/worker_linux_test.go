@@ -67,15 +67,23 @@ func TestFaultCommand(t *testing.T) {
 
 func TestWrongFlagsOfAWorker(t *testing.T) {
 	for flags, want := range map[string]string{
-		"--done=(a)":                     "--done needs --work",
-		"--work=a --done=(b)":            "a group for the job's ID",
-		"--work=(a) --done=b":            "one group for the job's ID",
-		"--work=":                        "matches some text of the line",
-		"--work=(a) --once=yes":          "must be true or false",
-		"--work=a --faults=power-loss":   "--power-loss",
-		"--work=a --faults=command":      "used with --fault-command",
-		"--work=a --work=(b)(c)":         "--work is given more than once",
-		"--work=a --fault-command={nam}": "{nam}",
+		"--done=(a)":                               "--done needs --work",
+		"--work=a --done=(b)":                      "a group for the job's ID",
+		"--work=(a) --done=b":                      "one group for the job's ID",
+		"--work=":                                  "matches some text of the line",
+		"--work=(a) --once=yes":                    "must be true or false",
+		"--work=a --faults=power-loss":             "--power-loss",
+		"--work=a --faults=command":                "used with --fault-command",
+		"--work=a --work=(b)(c)":                   "--work is given more than once",
+		"--work=(a) --work=(b)(c)":                 `'(?:sent|billed) (\w+)'`,
+		"--work=a --server=db":                     "must be NAME=COMMAND",
+		"--work=a --server=../db={port}":           "a lowercase name",
+		"--work=a --server=r1={port}":              "a lowercase name",
+		"--work=a --server=db={port}{shared}":      "unknown placeholder {shared}",
+		"--work=a --faults=server-restart":         "used with --server",
+		"--work=a --server=a={port} --relay=a=x:1": "a name that --server",
+		"--server=a={port} --server=a={addr}":      "already named a",
+		"--work=a --fault-command={nam}":           "{nam}",
 	} {
 		if code, out, _ := runWorker(t, "exit", strings.Fields(flags)...); code != exitUsage || !strings.Contains(out, want) {
 			t.Errorf("%s: exit code %d, want %q:\n%s", flags, code, want, out)

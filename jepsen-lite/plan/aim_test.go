@@ -45,6 +45,21 @@ func TestEveryAimedPlanStartsWithALateWrite(t *testing.T) {
 	}
 }
 
+func TestDefaultRunHasEveryScenarioAtAnyTTL(t *testing.T) {
+	all := append(plan.KindsOf(plan.Fleet), plan.Rollout, plan.ServerRestart)
+	for _, ttl := range []time.Duration{100 * time.Millisecond, 2 * time.Second, 5 * time.Second, 10 * time.Second, 5 * time.Minute} {
+		p := aimed(1, ttl, 30*time.Second, all...)
+		for _, name := range []string{plan.LateWrite, plan.Overlap, plan.Crash, plan.LateRenewal, plan.LostResponse, plan.LostSession, plan.Rollout, plan.ServerRestart} {
+			if !slices.Contains(p.Aimed, name) {
+				t.Errorf("TTL %v: %q lacks %s", ttl, p.Aimed, name)
+			}
+		}
+		if err := p.Validate(); err != nil || p.Version != 8 {
+			t.Errorf("TTL %v: version %d, error %v", ttl, p.Version, err)
+		}
+	}
+}
+
 func TestScenariosUseOnlyAllowedFaults(t *testing.T) {
 	for kind, want := range map[string][]string{
 		plan.KillHolder: {plan.Crash}, plan.PauseHolder: {plan.LateWrite, plan.Overlap}, plan.Partition: {plan.LateRenewal}, plan.Slow: nil,
