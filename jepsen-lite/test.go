@@ -332,7 +332,7 @@ func invalid(field string, value any, bound string, args ...any) error {
 
 // prepare makes sure that the run can end as it should before anything starts.
 func prepare(t T, c Config) (*run, error) {
-	r := &run{t: t, defaultKeys: c.Keys == nil, chosenFaults: len(c.Faults) > 0}
+	r := &run{t: t, program: t.Name(), defaultKeys: c.Keys == nil, chosenFaults: len(c.Faults) > 0}
 	var err error
 	if path := os.Getenv(EnvPlan); path != "" {
 		if r.given, err = plan.ReadFile(path); err != nil {
@@ -456,7 +456,7 @@ func Run(t T, c Config) *report.Report {
 // progress to o.Out, and returns the report without printing it. A report together
 // with an error covers a run that did not finish its plan.
 func RunFleet(ctx context.Context, c Config, p *plan.Plan, o Options) (*report.Report, error) {
-	r := &run{given: p, defaultKeys: c.Keys == nil, chosenFaults: len(c.Faults) > 0, replay: o.Replay, logf: func(format string, args ...any) { say(o.Out, format+"\n", args...) }}
+	r := &run{given: p, program: o.Program, defaultKeys: c.Keys == nil, chosenFaults: len(c.Faults) > 0, replay: o.Replay, logf: func(format string, args ...any) { say(o.Out, format+"\n", args...) }}
 	var err error
 	if r.cfg, err = c.replaying(p).fill(); err != nil {
 		return nil, err
@@ -489,6 +489,7 @@ type run struct {
 	own    bool   // the folder is temporary
 	replay string // the shell command that runs the plan again
 
+	program      string     // the name in the report
 	defaultKeys  bool       // the user has named none, so they can be replaced
 	chosenFaults bool       // the user has listed the kinds
 	logging      sync.Mutex // held during logf
@@ -532,7 +533,7 @@ func (r *run) do(ctx context.Context) (*report.Report, error) {
 	if !begun {
 		return nil, err
 	}
-	rep, judging := Judge(filepath.Join(r.dir, HistoryFile), r.dir, io.Discard)
+	rep, judging := judge(filepath.Join(r.dir, HistoryFile), r.dir, r.program, io.Discard)
 	return rep, errors.Join(err, judging)
 }
 
@@ -605,7 +606,7 @@ func (r *run) end(rep *report.Report, err error) {
 		if err := os.RemoveAll(r.dir); err != nil {
 			t.Errorf("jepsen-lite: %v", err)
 		}
-		t.Logf("jepsen-lite: seed %d: verdict: valid; again: %s=%d", r.cfg.Seed, EnvSeed, r.cfg.Seed)
+		t.Logf("jepsen-lite: seed %d: verdict: valid; again: %s=%d; to keep the report, set Config.Dir", r.cfg.Seed, EnvSeed, r.cfg.Seed)
 		return
 	}
 	verdict := "none"

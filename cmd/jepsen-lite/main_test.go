@@ -2,6 +2,7 @@ package main
 
 import (
 	"errors"
+	"flag"
 	"fmt"
 	"io"
 	"log"
@@ -46,6 +47,7 @@ func TestExitCodes(t *testing.T) {
 
 func TestMain(m *testing.M) {
 	runIfKeeper()
+	_ = flag.Set("test.parallel", "6") // the runs mostly sleep; the command line overrides this
 	testscript.Main(m, map[string]func(){"jepsen-lite": main, "test-server": testServer})
 }
 

@@ -88,7 +88,7 @@ func runService(args []string, env environment) (int, error) {
 	dir := folder(s.out, s.config.Seed, 1)
 	fmt.Fprintf(env.stderr, "seed %d\n", s.config.Seed)
 	r, err := jepsenlite.RunFleet(ctx, s.config, p, jepsenlite.Options{
-		Dir: dir, Out: env.stderr, Replay: "jepsen-lite replay " + input.ShellQuote(operand(dir)),
+		Dir: dir, Out: env.stderr, Program: programName(s.command), Replay: "jepsen-lite replay " + input.ShellQuote(operand(dir)),
 	})
 	if invalid := new(tenure.InvalidError); r == nil && errors.As(err, &invalid) {
 		return 0, fmt.Errorf("%w: %w", errUsage, err)

@@ -105,7 +105,7 @@ func limitDisturbedJobs(h *history.History, jobs []job, shortest time.Duration) 
 	}
 }
 
-// overlappingJobs is K4.
+// overlappingJobs is K4. It reports the first long overlap, or else the longest of many short ones.
 func (f *Finding) overlappingJobs(h *history.History, lines []*history.Event) {
 	jobs := slices.DeleteFunc(finishedJobs(lines), func(j job) bool {
 		return slices.ContainsFunc(h.Faults, func(s history.Span) bool { return j.excusedBy(s, h.Terms) })
@@ -118,22 +118,33 @@ func (f *Finding) overlappingJobs(h *history.History, lines []*history.Event) {
 		shortest = min(shortest, j.end.T-j.start.Sent)
 	}
 	limitDisturbedJobs(h, jobs, shortest)
-	proof, longest, overlaps := provenOverlap(h, jobs)
-	if longest == 0 {
+	overlaps := provenOverlaps(h, jobs)
+	if overlaps == nil {
 		return
 	}
 	if explainedByLoad(h, jobs, shortest) {
-		f.unknown("jobs seem to overlap for %v, but the overloaded machine may have delayed the lines at their ends", longest.Round(time.Millisecond))
+		f.unknown("jobs seem to overlap, but the overloaded machine may have delayed the lines at their ends")
 		return
 	}
-	a, b := proof[0], proof[1]
+	var proof overlap
+	for _, o := range overlaps {
+		if o.length >= history.ShortestOverlap {
+			start := o.later.start
+			v := Violation{Rule: "K4", Claim: ClaimA, Key: start.Key, From: start.T, To: start.T + o.length}
+			f.Overlaps = append(f.Overlaps, f.proven(v, o.earlier.start, start))
+		}
+		if o.length > proof.length && proof.length < history.ShortestOverlap {
+			proof = o
+		}
+	}
+	a, b := proof.earlier, proof.later
 	events := []*history.Event{a.start, b.start, a.end, b.end}
 	slices.SortStableFunc(events, func(a, b *history.Event) int { return cmp.Compare(a.T, b.T) })
 	f.violate(Violation{
 		Rule: "K4", Claim: ClaimA, Key: a.start.Key, From: b.start.T, To: min(a.end.T, b.end.T),
 		Sentence: fmt.Sprintf("job %s on %s and job %s on %s ran at the same time, for at least %v",
-			a.start.Req, a.start.Node, b.start.Req, b.start.Node, longest.Round(time.Millisecond)),
-		Amount: fmt.Sprintf("%d of %d jobs started while another replica ran one", overlaps, len(jobs)),
+			a.start.Req, a.start.Node, b.start.Req, b.start.Node, proof.length.Round(time.Millisecond)),
+		Amount: fmt.Sprintf("%d of %d jobs started while another replica ran one", len(overlaps), len(jobs)),
 	}, events...)
 }
 
@@ -147,34 +158,37 @@ func explainedByLoad(h *history.History, jobs []job, shortest time.Duration) boo
 			jobs[i].until = min(j.until, max(j.start.Sent+shortest, j.until-delayUnderLoad))
 		}
 	}
-	_, longest, _ := provenOverlap(h, jobs)
-	return longest == 0
+	return provenOverlaps(h, jobs) == nil
 }
 
-// provenOverlap returns the first long overlap, or else the longest of many short ones, and the number of
-// overlaps. Without a proof, the length is 0.
-func provenOverlap(h *history.History, jobs []job) (proof [2]job, longest time.Duration, overlaps int) {
+// An overlap is a time in which two jobs must both have held the lock.
+type overlap struct {
+	earlier, later job
+	length         time.Duration
+}
+
+// provenOverlaps returns all overlaps if one is long or they are frequent, and otherwise nil.
+func provenOverlaps(h *history.History, jobs []job) (overlaps []overlap) {
+	var longest time.Duration
 	visible := 0
 	latest := make(map[string]job) // by replica: the job that ends last, of those that have started
 	for _, j := range jobs {
 		rival, length := longestOverlap(h, j, latest)
+		longest = max(longest, length)
 		if j.until-j.start.T >= briefestOverlap {
 			visible++
 		}
 		if length >= briefestOverlap {
-			overlaps++
-		}
-		if length > longest && longest < history.ShortestOverlap {
-			proof, longest = [2]job{rival, j}, length
+			overlaps = append(overlaps, overlap{rival, j, length})
 		}
 		if last, ok := latest[j.start.Node]; !ok || j.until > last.until {
 			latest[j.start.Node] = j
 		}
 	}
-	if longest < history.ShortestOverlap && (overlaps < fewestOverlaps || overlaps*overlappingShare < visible) {
-		longest = 0
+	if longest < history.ShortestOverlap && (len(overlaps) < fewestOverlaps || len(overlaps)*overlappingShare < visible) {
+		return nil
 	}
-	return proof, longest, overlaps
+	return overlaps
 }
 
 // longestOverlap returns the earlier job of another replica that has run longest together with j.
