@@ -93,12 +93,12 @@ func newSuspect(s history.Span, workers []string) *suspect {
 // that hit one of the workers, and then the latest.
 func (d *diagnoser) suspectAt(t time.Duration, workers ...string) (found *suspect) {
 	recent := t - d.Terms.TTL/2
-	for _, s := range d.Faults {
-		if s.From > t || !canCause(&s) {
+	for _, s := range slices.Backward(d.Faults) {
+		if s.From > t || !canCause(&s) || found != nil && s.To < min(found.To, recent) {
 			continue
 		}
 		next := newSuspect(s, workers)
-		if found == nil || cmp.Or(cmp.Compare(min(next.To, recent), min(found.To, recent)), rank(found.involved)-rank(next.involved)) >= 0 {
+		if found == nil || found.To < min(s.To, recent) || next.involved && !found.involved {
 			found = next
 		}
 	}
@@ -108,7 +108,7 @@ func (d *diagnoser) suspectAt(t time.Duration, workers ...string) (found *suspec
 // scenario names the part of the plan that the fault belongs to.
 func (s *suspect) scenario() string {
 	if s == nil {
-		return "the start"
+		return "no fault"
 	}
 	return cmp.Or(s.Event.Msg, "a random "+strings.TrimSuffix(s.Event.F, "-holder"))
 }

@@ -115,6 +115,10 @@ func (tl *timeline) shade(overlaps []overlap, height int) {
 func servingPeriods(h *history.History) map[string][]*check.Reign {
 	periods := make(map[string][]*check.Reign)
 	forwards := !h.Terms.Tell(history.TellsWork) && forwards(h)
+	gap := h.Terms.TTL / 2
+	if h.Terms.Done { // each job has its own period, from its start to its end
+		gap = history.ShortestOverlap / 4
+	}
 	for key, ops := range h.ByKey() {
 		slices.SortFunc(ops, func(a, b *history.Op) int { return cmp.Compare(a.Answered(), b.Answered()) })
 		current := make(map[string]*check.Reign) // by replica
@@ -126,7 +130,7 @@ func servingPeriods(h *history.History) map[string][]*check.Reign {
 			if forwards {
 				name = op.Complete.Owner
 			}
-			if current[name] == nil || op.Return-current[name].To > h.Terms.TTL/2 {
+			if current[name] == nil || op.Invoke.F != history.Done && op.Return-current[name].To > gap {
 				current[name] = &check.Reign{Key: key, Owner: name, From: op.Return}
 				periods[key] = append(periods[key], current[name])
 			}

@@ -140,7 +140,7 @@ func (tl *timeline) faults(h *history.History) int {
 		if h.Terms.Arena == plan.Fleet && len(s.Event.Targets) > 0 && !strings.Contains(text, ">") && s.Event.F != history.Stall {
 			text = cmp.Or(s.Event.Msg, "random") // the replica's row shows the rest
 		} else if h.Terms.Arena == plan.Fleet {
-			text = s.Event.F
+			text = strings.TrimSuffix(s.Event.F, history.Stall) // labels of stalls would crowd out the faults
 		}
 		x, w := tl.x(s.From), tl.w(s.From, s.To)
 		tl.band(x, w)

@@ -155,6 +155,15 @@ func TestHintsForJobs(t *testing.T) {
 	}
 }
 
+func TestPageDrawsEachJobFromItsStartToItsEnd(t *testing.T) {
+	s := newWorker()
+	s.done = true
+	s.job(1000, 4000, "r1", "a")
+	s.job(4050, 4250, "r2", "b")
+	s.job(4300, 4500, "r1", "c")
+	expectAll(t, pageOf(t, s.report(t, nil)), "r1 served work from 1s to 4s", "r1 served work from 4.3s to 4.5s")
+}
+
 func TestVerdictFitsOnAScreen(t *testing.T) {
 	t.Chdir(t.TempDir())
 	dir, _ := os.Getwd()
