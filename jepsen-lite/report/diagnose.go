@@ -151,7 +151,7 @@ func (d *diagnoser) symptom(v check.Violation) diagnosis {
 	case v.Rule == "S2" && len(ops) == 2 && ops[0].Complete.Epoch != ops[1].Complete.Epoch:
 		slices.SortFunc(ops, func(a, b *history.Op) int { return cmp.Compare(a.Complete.Epoch, b.Complete.Epoch) })
 		out.what = "the epoch of " + v.Key + " fell"
-		out.how = fmt.Sprintf("%s responded at %s,\nalthough %s had responded at %s", d.who(ops[0]), seconds(ops[0].Return), d.who(ops[1]), seconds(ops[1].Return))
+		out.how = fmt.Sprintf("%s responded at %.3fs,\nalthough %s had responded at %.3fs", d.who(ops[0]), ops[0].Return.Seconds(), d.who(ops[1]), ops[1].Return.Seconds())
 		out.requests = d.requests(ops[0], ops[1])
 		if d.outlived(ops[0], ops[1]) {
 			out.cause = lateResponse

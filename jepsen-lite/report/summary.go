@@ -28,7 +28,7 @@ func (r *Report) summary() []string {
 	case check.Unknown:
 		reasons := slices.Concat(r.Judgement.Reasons, insertEarly(r.notes(history.NotAchieved), r.lastErrors()))
 		lines := append([]string{"UNKNOWN: no violation was found, but the run did not test enough" + seed}, indent("", reasons)...)
-		if len(r.notes(history.Inconclusive)) > 0 { // these say why a fault has missed
+		if len(r.notes(history.Inconclusive)) > 0 && len(r.history.Ops) > 0 { // these say why a fault has missed
 			lines = append(lines, indent("not tested: ", r.notes(history.Untested))...)
 		}
 		return append(lines, r.observations()...)

@@ -151,7 +151,7 @@ func TestHintsForJobs(t *testing.T) {
 		s.job(start, 4400, "r2", "a")
 		s.job(4000, 4500, "r3", "b")
 		summary, _ := summaryOf(t, s.report(t, nil))
-		expectAll(t, summary, "after:    r1 was paused (late-write)", "likely:   "+want)
+		expectAll(t, summary, "after:    r1 was paused (late-write)", "likely:   "+want, "overlaps: 0.4s after late-write")
 	}
 }
 
@@ -162,6 +162,13 @@ func TestPageDrawsEachJobFromItsStartToItsEnd(t *testing.T) {
 	s.job(4050, 4250, "r2", "b")
 	s.job(4300, 4500, "r1", "c")
 	expectAll(t, pageOf(t, s.report(t, nil)), "r1 served work from 1s to 4s", "r1 served work from 4.3s to 4.5s")
+}
+
+func TestRunWithoutLinesGetsNoAdviceAboutFaults(t *testing.T) {
+	s := newWorker()
+	s.events = []history.Event{{Kind: history.Note, F: history.Inconclusive, Msg: "no match"}, {Kind: history.Note, F: history.Untested, Msg: "partitions"}}
+	summary, _ := summaryOf(t, s.report(t, nil))
+	expectAll(t, summary, "  no match\n  report:")
 }
 
 func TestVerdictFitsOnAScreen(t *testing.T) {
