@@ -1,1 +1,0 @@
-// This file keeps the pictures out of the module that users download.
