@@ -115,7 +115,7 @@ func (c *Child) Open(ctx context.Context) (*Replica, error) {
 		owners.Record()
 		n.stopInheriting = launch.Inherit(relative(at.Dir), cluster, log)
 	}
-	return newReplica(n, at.ID, cluster, c.cfg)
+	return newReplica(n, n.api, at.Location, cluster, c.cfg)
 }
 
 // nodeAddrs returns the valid addresses of known and of cfg, once each and in that order.
@@ -138,12 +138,6 @@ type remote struct {
 	cluster        *client.Client
 	api            *httpapi.Client // of the child's node
 	stopInheriting func()
-}
-
-func (r *remote) Init(ctx context.Context) (httpapi.InitResponse, error) { return r.api.Init(ctx) }
-
-func (r *remote) Recover(ctx context.Context, req httpapi.RecoverRequest) (httpapi.RecoverResponse, error) {
-	return r.api.Recover(ctx, req)
 }
 
 // relative shortens a path inside the working directory, whose parents the user may not be

@@ -38,11 +38,12 @@ import (
 
 	"example.com/tenure"
 	"example.com/tenure/holder"
-	"example.com/tenure/internal/httpapi"
+	"example.com/tenure/internal/launch"
 	"example.com/tenure/internal/logqueue"
+	"example.com/tenure/internal/member"
 	"example.com/tenure/internal/owners"
 	"example.com/tenure/internal/route"
-	"example.com/tenure/internal/wire"
+	"example.com/tenure/internal/seats"
 	"example.com/tenure/lock"
 	"example.com/tenure/node"
 )
@@ -82,38 +83,21 @@ type Cluster interface {
 	Watch(o tenure.WatchOptions) (tenure.Watch, error)
 }
 
-// A running is a node in this process or in a child.
-type running interface {
-	Done() <-chan struct{}
-	Err() error
-	Close() error
-	Ready() error
-	HandOver()
-	Init(ctx context.Context) (httpapi.InitResponse, error)
-	Recover(ctx context.Context, req httpapi.RecoverRequest) (httpapi.RecoverResponse, error)
-}
-
-// A local is a node in this process, with fixed peers or with seats.
-type local interface {
-	running
-	Referral() *wire.Referral
-	store() Cluster
-	location() location
-}
-
-func openLocal(ctx context.Context, cfg Config) (local, error) {
-	if cfg.hasSeats() {
-		return openSeated(ctx, cfg)
+func (c Config) member() member.Config {
+	v := cmp.Or(c.Voters, new(Voters))
+	return member.Config{
+		Config: seats.Config{Name: v.Name, Seeds: v.Seeds, Count: v.Count, Domain: v.Domain, Node: c.Node, Terms: launch.Embedded, TTL: c.Holder.TTL},
+		Alone:  c.Voters != nil && !c.hasSeats(), Presence: c.Holder,
 	}
-	return openMember(ctx, cfg)
 }
 
 // A Replica is a node with its holder and locks. Its methods are safe for concurrent use.
 type Replica struct {
-	node    running
-	cluster Cluster
-	holder  *holder.Holder
-	close   func() error
+	node     member.Node
+	operator member.Operator
+	cluster  Cluster
+	holder   *holder.Holder
+	close    func() error
 }
 
 // Open starts a replica whose node runs in this process. It does not wait for the other
@@ -125,18 +109,18 @@ func Open(ctx context.Context, cfg Config) (*Replica, error) {
 		return nil, err
 	}
 	owners.Record()
-	n, err := openLocal(ctx, cfg)
+	m, err := member.Open(ctx, cfg.member())
 	if err != nil {
 		return nil, err
 	}
-	return newReplica(n, n.location().ID, n.store(), cfg)
+	return newReplica(m, m.Operator, m.Location, m.Cluster, cfg)
 }
 
 // newReplica closes n if it fails.
-func newReplica(n running, id string, cluster Cluster, replica Config) (*Replica, error) {
+func newReplica(n member.Node, operator member.Operator, at member.Location, cluster Cluster, replica Config) (*Replica, error) {
 	cfg := replica.Holder
 	cfg.Store = cluster
-	cfg.Replica = cmp.Or(cfg.Replica, id)
+	cfg.Replica = cmp.Or(cfg.Replica, at.ID)
 	h, err := holder.New(cfg)
 	if err != nil {
 		return nil, errors.Join(err, n.Close())
@@ -153,7 +137,7 @@ func newReplica(n running, id string, cluster Cluster, replica Config) (*Replica
 		releaseErr := h.Close(context.Background())
 		return errors.Join(releaseErr, n.Close())
 	}
-	return &Replica{node: n, cluster: cluster, holder: h, close: sync.OnceValue(closeAll)}, nil
+	return &Replica{node: n, operator: operator, cluster: cluster, holder: h, close: sync.OnceValue(closeAll)}, nil
 }
 
 // Holder returns the holder of the replica's leases.

@@ -174,3 +174,6 @@ func TestInvalidConfigLeavesNothingRunning(t *testing.T) {
 	}
 	awaitClose(t, startClose(r))
 }
+
+// presencePrefix must not change, because replicas of earlier releases read these keys.
+const presencePrefix = "embedded-node/"

@@ -7,6 +7,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"example.com/tenure"
+	"example.com/tenure/internal/member"
 	"example.com/tenure/internal/wire"
 	"example.com/tenure/node"
 )
@@ -37,9 +38,8 @@ type logLine struct {
 
 // A location is where the child's node listens and keeps its data.
 type location struct {
-	ID    string
-	Addrs []string // the node's own, and then those of the members that it knows
-	Dir   string   // absolute, or empty without Config.Dir
+	member.Location
+	Dir string // absolute, or empty without Config.Dir
 }
 
 // A state is what the parent needs to know of a running node. The child sends each change.

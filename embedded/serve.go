@@ -12,6 +12,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"example.com/tenure/internal/member"
 	"example.com/tenure/internal/outcome"
 	"example.com/tenure/internal/owners"
 )
@@ -67,7 +68,7 @@ func serveParent(config configFunc) int {
 // stateInterval is how often the child checks its node's state.
 const stateInterval = 200 * time.Millisecond
 
-func serveUntilClose(n local, requests <-chan request, out *outbox) {
+func serveUntilClose(n *member.Member, requests <-chan request, out *outbox) {
 	var sent *state
 	for {
 		now := &state{Referral: n.Referral()}
@@ -91,7 +92,7 @@ func serveUntilClose(n local, requests <-chan request, out *outbox) {
 	}
 }
 
-func openForParent(config configFunc, r request, out *outbox) (local, error) {
+func openForParent(config configFunc, r request, out *outbox) (*member.Member, error) {
 	cfg, err := load(func() (Config, error) { return config(r.Settings) })
 	if err != nil {
 		return nil, err
@@ -109,13 +110,11 @@ func openForParent(config configFunc, r request, out *outbox) (local, error) {
 	log := hclog.NewInterceptLogger(&hclog.LoggerOptions{Name: cfg.Node.Logger.Name(), Level: cfg.Node.Logger.GetLevel(), Output: io.Discard})
 	log.RegisterSink(out)
 	cfg.Node.Logger = log
-	m, err := openLocal(context.Background(), cfg)
+	m, err := member.Open(context.Background(), cfg.member())
 	if err != nil {
 		return nil, err
 	}
-	at := m.location()
-	at.Dir = dir
-	out.send(message{Opened: &at})
+	out.send(message{Opened: &location{m.Location, dir}})
 	return m, nil
 }
 

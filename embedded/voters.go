@@ -3,7 +3,6 @@ package embedded
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"strconv"
 	"strings"
 	"time"
@@ -12,6 +11,7 @@ import (
 	"example.com/tenure/internal/httpapi"
 	"example.com/tenure/internal/input"
 	"example.com/tenure/internal/launch"
+	"example.com/tenure/internal/member"
 	"example.com/tenure/internal/seats"
 	"example.com/tenure/internal/wire"
 	"example.com/tenure/node"
@@ -51,11 +51,9 @@ const (
 
 // resolveVoters validates c.Voters, and fills in the defaults that need no network. It turns
 // a replica without seeds into one that lists only itself.
-func (c *Config) resolveVoters() (err error) {
-	v := *c.Voters
-	v.Domain = strings.TrimSpace(v.Domain)
-	v.Seeds, err = seats.ParseSeeds("voters.seeds", v.Seeds)
-	err = cmp.Or(seats.CheckName("voters.name", v.Name), err, seats.CheckCount("voters.count", v.Count), seats.CheckDomain("voters.domain", v.Domain))
+func (c *Config) resolveVoters() error {
+	m := c.member()
+	err := cmp.Or(seats.CheckName("voters.name", m.Name), m.Resolve())
 	switch {
 	case err != nil:
 		return err
@@ -64,17 +62,17 @@ func (c *Config) resolveVoters() (err error) {
 	case c.Node.TLS == nil && input.WantsTLS(strings.Join(c.Voters.Seeds, ",")):
 		return &tenure.InvalidError{Field: "node.tls", Value: "nil", Bound: "set, because a seed starts with https"}
 	}
-	c.Node.Dir = cmp.Or(c.Node.Dir, v.Name+"-data")
-	c.Node.LargestTTL = cmp.Or(c.Node.LargestTTL, max(seats.DefaultLargestTTL, c.Holder.TTL))
-	c.Voters = &v
+	c.Node.Dir = cmp.Or(c.Node.Dir, m.Name+"-data")
+	c.Node.LargestTTL = m.LargestTTL()
+	c.Node.Listen = cmp.Or(m.Node.Listen, aloneAddr)
+	c.Voters = &Voters{Name: m.Name, Seeds: m.Seeds, Count: m.Count, Domain: m.Domain, Insecure: c.Voters.Insecure}
 	if !c.hasSeats() {
 		return c.resolveAlone()
 	}
-	c.Node.Listen = cmp.Or(c.Node.Listen, seats.DefaultListen(v.Seeds))
 	if err := wire.ValidateAddr("listen", c.Node.Listen, false); err != nil {
 		return err
 	}
-	if c.Node.TLS == nil && !v.Insecure && !seats.OnLoopback(c.Node.Listen) {
+	if c.Node.TLS == nil && !c.Voters.Insecure && !seats.OnLoopback(c.Node.Listen) {
 		return &tenure.InvalidError{Field: "listen", Value: strconv.Quote(c.Node.Listen), Bound: "on loopback without TLS: set Node.TLS, or Voters.Insecure in a private network"}
 	}
 	return nil
@@ -84,47 +82,13 @@ func (c *Config) resolveVoters() (err error) {
 func (c *Config) hasSeats() bool { return c.Voters != nil && len(c.Voters.Seeds) > 0 }
 
 func (c *Config) resolveAlone() error {
-	if c.Voters.Domain != "" {
-		return &tenure.InvalidError{Field: "voters.seeds", Value: "none", Bound: "at least one HOST:PORT for a replica with a failure domain, or each replica would own every key"}
-	}
 	c.Node.ID = cmp.Or(c.Node.ID, aloneID)
-	c.Node.Listen = cmp.Or(c.Node.Listen, aloneAddr)
 	c.Node.Peers = []node.Peer{{ID: c.Node.ID, Addr: cmp.Or(c.Node.Advertise, c.Node.Listen)}}
 	if !seats.OnLoopback(c.Node.Listen, c.Node.Peers[0].Addr) {
-		return &tenure.InvalidError{Field: "voters.seeds", Value: "none", Bound: "at least one HOST:PORT for a replica beyond loopback"}
+		return member.NeedsSeeds(launch.Embedded, " for a replica beyond loopback")
 	}
-	if launch.HadSeats(c.Node.Dir) {
-		return &tenure.InvalidError{Field: "voters.seeds", Value: "none", Bound: fmt.Sprintf("at least one HOST:PORT, because %s belongs to a cluster with seeds", c.Node.Dir)}
-	}
-	return nil
+	return member.CheckAlone(launch.Embedded, c.Voters.Domain, c.Node.Dir)
 }
-
-// A seated is a node that votes while its replica has a seat.
-type seated struct {
-	*seats.Keeper
-	addr string
-}
-
-func openSeated(ctx context.Context, cfg Config) (seated, error) {
-	v := cfg.Voters
-	var derived bool
-	var err error
-	if cfg.Node.Advertise == "" {
-		cfg.Node.Advertise, derived, err = seats.DefaultAdvertise(ctx, "Node.Advertise", cfg.Node.Listen, v.Seeds)
-	}
-	if err := cmp.Or(err, wire.ValidateAddr("advertise", cfg.Node.Advertise, true)); err != nil {
-		return seated{}, err
-	}
-	cfg.Node.ID = cmp.Or(cfg.Node.ID, seats.DefaultID(cfg.Node.Advertise))
-	k, err := seats.Open(ctx, seats.Config{
-		Name: v.Name, Seeds: v.Seeds, Count: v.Count, Domain: v.Domain, Node: cfg.Node, Terms: launch.Embedded, TTL: cfg.Holder.TTL, Derived: derived,
-	})
-	return seated{k, cfg.Node.Advertise}, err
-}
-
-func (s seated) store() Cluster { return s.Client() }
-
-func (s seated) location() location { return location{ID: s.ID(), Addrs: []string{s.addr}} }
 
 // Ready returns nil if the replica reaches a leader, and votes or is not needed as a voter.
 // The cluster must also allow the holder's TTL.
@@ -137,7 +101,7 @@ func (r *Replica) Ready() error { return r.node.Ready() }
 // Call it on one replica, on an operator's request, and never at every start: replicas that
 // cannot find each other would each create a cluster.
 func (r *Replica) Init(ctx context.Context) error {
-	_, err := r.node.Init(ctx)
+	_, err := r.operator.Init(ctx)
 	return err
 }
 
@@ -159,7 +123,7 @@ func (r *Replica) Recover(ctx context.Context, options ...RecoverOption) error {
 		req.LargestTTLMillis = cmp.Or(option.largestTTL.Milliseconds(), req.LargestTTLMillis)
 		req.EpochAbove = max(option.epochAbove, req.EpochAbove)
 	}
-	_, err := r.node.Recover(ctx, req)
+	_, err := r.operator.Recover(ctx, req)
 	return err
 }
 

@@ -15,7 +15,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"example.com/tenure/internal/seats"
+	"example.com/tenure/internal/member"
 	"example.com/tenure/internal/settings"
 )
 
@@ -37,16 +37,16 @@ func (r *Replica) serveAdmin(l net.Listener) {
 }
 
 // checkAlive returns an error while the replica advertises an address that it has wrongly derived.
-func (r *Replica) checkAlive() error { return r.checkKeeper((*seats.Keeper).Alive) }
+func (r *Replica) checkAlive() error { return r.checkMember(member.Role.Alive) }
 
-// checkKeeper passes without seats, and before the keeper has opened.
-func (r *Replica) checkKeeper(check func(*seats.Keeper) error) error {
+// checkMember passes before the member has opened.
+func (r *Replica) checkMember(check func(member.Role) error) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.seats == nil {
+	if r.member == nil {
 		return nil
 	}
-	return check(r.seats)
+	return check(r.member)
 }
 
 func (r *Replica) serveLiveness(w http.ResponseWriter, _ *http.Request) {
@@ -68,7 +68,7 @@ func (r *Replica) Ready() error {
 	if reason := r.unready.Load(); reason != nil {
 		return errors.New(*reason)
 	}
-	return r.checkKeeper((*seats.Keeper).CheckFollowed)
+	return r.checkMember(member.Role.CheckFollowed)
 }
 
 func (r *Replica) serveReadiness(w http.ResponseWriter, _ *http.Request) {

@@ -68,6 +68,6 @@ func (r *Replica) withPermitCheck(ping func(context.Context) error) func(context
 		if err := ping(ctx); err != nil {
 			return err
 		}
-		return r.seats.CheckPermit()
+		return r.member.CheckPermit()
 	}
 }

@@ -104,7 +104,7 @@ func servesHTTP2(server *http.Server) bool {
 type httpsListener struct {
 	net.Listener
 	config *tls.Config
-	fleet  member
+	fleet  anyFleet
 }
 
 func (l httpsListener) Accept() (net.Conn, error) {

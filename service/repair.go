@@ -32,7 +32,7 @@ type alarmRepair struct {
 
 // pending returns the ID of a recovered cluster that may still need the repair, or "".
 func (a *alarmRepair) pending() string {
-	cluster := a.seats.Lineage()
+	cluster := a.member.Lineage()
 	repaired := a.repaired.Load()
 	if !a.active.Load() || len(cluster.Predecessors) == 0 || repaired != nil && *repaired == cluster.ClusterID {
 		return ""

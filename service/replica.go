@@ -46,7 +46,7 @@ import (
 	"example.com/tenure/internal/fleet/task"
 	"example.com/tenure/internal/launch"
 	"example.com/tenure/internal/logqueue"
-	"example.com/tenure/internal/seats"
+	"example.com/tenure/internal/member"
 	"example.com/tenure/internal/settings"
 	"example.com/tenure/internal/sqlitehook"
 	"example.com/tenure/node"
@@ -59,9 +59,7 @@ type Replica struct {
 	log     *logqueue.Logger // the replica's lifecycle
 	partLog hclog.Logger     // for the node and the fleet
 
-	embedded embeddedNode // one of the next two, or nil on a client
-	node     *node.Node
-	seats    *seats.Keeper
+	member   *member.Member // nil until it has opened; set under mu, because the probes are served earlier
 	cluster  *client.Client
 	location *durable.Location // nil with NoStore
 	recordAt *durable.Location // nil without AutoRecover
@@ -70,8 +68,8 @@ type Replica struct {
 	idle     *idleConns
 	https    *keyPair // nil without --https-cert
 	admin    *http.Server
-	fleet    member // nil before Join
-	indirect bool   // the fleet's transport connects to replicas as a client does
+	fleet    anyFleet // nil before Join
+	indirect bool     // the fleet's transport connects to replicas as a client does
 
 	tasks tasks
 
@@ -92,8 +90,8 @@ type Replica struct {
 	metrics []func(io.Writer) error
 }
 
-// A member is a [fleet.Fleet] of any tenant type.
-type member interface {
+// An anyFleet is a [fleet.Fleet] of any tenant type.
+type anyFleet interface {
 	Calls(http.Handler) http.Handler
 	Wrap(http.Handler) http.Handler
 	FromReplica(net.Addr) bool
@@ -255,7 +253,7 @@ func Join[T any](ctx context.Context, r *Replica, cfg fleet.Config[T]) (*fleet.F
 	}
 	r.indirect = cfg.Transport != nil && cfg.TLS == nil && !httpproxy.Direct(cfg.Transport, cfg.Addr)
 	var repair *alarmRepair
-	if r.seats != nil && cfg.Alarm != nil && cfg.Open != nil {
+	if r.member.Recoverable && cfg.Alarm != nil && cfg.Open != nil {
 		if r.store == nil && cfg.Tenants.IsOnDemand() {
 			return nil, errAlarmsNeedStore
 		}
@@ -340,11 +338,8 @@ func (r *Replica) closeAll() error {
 	if r.location != nil {
 		errs = append(errs, r.location.Close())
 	}
-	if r.cluster != nil && r.seats == nil { // a keeper needs its client until it is closed
-		errs = append(errs, r.cluster.Close())
-	}
-	if r.embedded != nil {
-		errs = append(errs, r.embedded.Close())
+	if r.member != nil {
+		errs = append(errs, r.member.Close())
 	}
 	if r.recordAt != nil { // a voter responds to challenges until it has handed its vote over
 		errs = append(errs, r.recordAt.Close())

@@ -10,6 +10,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -21,6 +22,7 @@ import (
 	"github.com/prometheus/common/expfmt"
 	"github.com/prometheus/common/model"
 
+	"example.com/tenure"
 	"example.com/tenure/auth"
 	"example.com/tenure/client"
 	"example.com/tenure/durable"
@@ -29,6 +31,7 @@ import (
 	"example.com/tenure/internal/freeport"
 	"example.com/tenure/internal/launch"
 	"example.com/tenure/internal/longtest"
+	"example.com/tenure/internal/member"
 	"example.com/tenure/node"
 )
 
@@ -266,8 +269,11 @@ func TestVotersAndAClient(t *testing.T) {
 	if changed, err := extra.migrate(t.Context(), voters[0].own(), 1); !changed || err != nil {
 		t.Errorf("a typed call over TLS: %t, %v", changed, err)
 	}
-	if members, err := voters[0].replica.node.Members(t.Context()); err != nil || len(members) != 3 {
-		t.Errorf("the members are %v, %v", members, err)
+	members := func(p *process) []tenure.Member {
+		return p.replica.member.Role.(interface{ Status() tenure.Status }).Status().Members
+	}
+	if got := members(voters[0]); len(got) != 3 {
+		t.Errorf("the members are %v", got)
 	}
 	if _, err := os.Stat(extra.options.Data); !os.IsNotExist(err) {
 		t.Errorf("the client has a data directory: %v", err)
@@ -278,12 +284,14 @@ func TestVotersAndAClient(t *testing.T) {
 		t.Error("the first exit was said to end the quorum")
 	}
 	extra.count(3)
-	s.await("the exit to be noticed", func() bool { return endsQuorum(voters[1].replica.node.Status()) })
+	s.await("the exit to be noticed", func() bool {
+		return !slices.ContainsFunc(members(voters[1]), func(m tenure.Member) bool { return m.ID == "r3" && m.Reachable || m.ID == "r1" && !m.Reachable })
+	})
 	must(t, voters[1].stop())
 	voters[1].awaitLog("ends the quorum")
 
 	// A fault that all replicas share must not empty the load balancer.
-	s.await("the loss of the leader", func() bool { return voters[0].replica.node.Ready() != nil })
+	s.await("the loss of the leader", func() bool { return voters[0].replica.member.Ready() != nil })
 	for _, p := range []*process{voters[0], extra} {
 		p.awaitReady()
 		p.awaitAdmin("/livez", http.StatusOK, "")
@@ -370,7 +378,7 @@ func TestPortInUseCreatesNothing(t *testing.T) {
 // The voters' nodes must outlast a replica that drains slowly.
 func TestAllStopTogether(t *testing.T) {
 	s := newSite(t, 3)
-	slow := s.start("r4", func(p *process) { p.onClose = func() { time.Sleep(2 * quietPeriod) } })
+	slow := s.start("r4", func(p *process) { p.onClose = func() { time.Sleep(2 * member.QuietPeriod) } })
 	all := append(s.ready([]string{"r1", "r2", "r3"}), slow)
 	slow.awaitReady()
 	slow.own()
@@ -472,7 +480,7 @@ func TestShutdownTimeout(t *testing.T) {
 	defer func() { close(hung); p.replica.close() }()
 	p.own()
 	defer func(start time.Time) {
-		if p.replica.node.Err() != nil {
+		if p.replica.member.Err() != nil {
 			t.Errorf("the exit waited %v for the replica to close", time.Since(start))
 		}
 	}(time.Now())

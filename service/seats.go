@@ -12,6 +12,7 @@ import (
 
 	"example.com/tenure/internal/input"
 	"example.com/tenure/internal/launch"
+	"example.com/tenure/internal/member"
 	"example.com/tenure/internal/seats"
 	"example.com/tenure/node"
 )
@@ -27,12 +28,14 @@ func (o *Options) resolveSeats() (err error) {
 	written := input.Split(strings.Join(o.Seeds, ","))
 	_, hasVariable := os.LookupEnv(seedsVariable)
 	o.emptySeeds = len(written) == 0 && (o.Seeds != nil || hasVariable && slices.Contains(o.variables, seedsVariable))
-	o.Seeds, err = seats.ParseSeeds("--seeds", written)
-	o.Domain = strings.TrimSpace(o.Domain)
+	c := member.Config{Config: seats.Config{Terms: launch.Service, Seeds: written, Count: o.Voters, Domain: o.Domain, Node: node.Config{Listen: o.NodeListen}}}
+	err = c.Resolve()
+	o.Seeds = c.Seeds
+	o.Domain = c.Domain
 	for _, seed := range written {
 		err = cmp.Or(err, o.checkPlainText("--seeds", seed))
 	}
-	switch err = cmp.Or(err, seats.CheckCount("--voters", o.Voters), seats.CheckDomain("--failure-domain", o.Domain)); {
+	switch {
 	case err != nil:
 		return err
 	case (o.hasSeats() || o.Voters != 0) && len(o.Peers)+len(o.Cluster) > 0:
@@ -42,14 +45,16 @@ func (o *Options) resolveSeats() (err error) {
 	case !o.hasSeats():
 		return nil
 	}
-	o.NodeListen, err = o.listenAddr("--node-listen", cmp.Or(o.NodeListen, seats.DefaultListen(o.Seeds)))
+	o.NodeListen, err = o.listenAddr("--node-listen", c.Node.Listen)
 	if err != nil {
 		return err
 	}
-	if err := o.defaultNodeAdvertise(); err != nil {
+	c.Node = node.Config{Listen: o.NodeListen, Advertise: o.statedNodeAddr()}
+	if err := c.Locate(context.Background()); err != nil {
 		return err
 	}
-	o.NodeAdvertise, err = o.dialAddr("--node-advertise", o.NodeAdvertise)
+	o.derivedAddr = c.Derived
+	o.NodeAdvertise, err = o.dialAddr("--node-advertise", c.Node.Advertise)
 	if err != nil {
 		return err
 	}
@@ -62,7 +67,7 @@ func (o *Options) resolveSeats() (err error) {
 	}
 	switch stored := o.storedIDs(); len(stored) {
 	case 0:
-		o.ID = seats.DefaultID(o.NodeAdvertise)
+		o.ID = c.Node.ID
 	case 1: // the host's name may have changed since
 		o.ID = stored[0]
 	default:
@@ -71,17 +76,14 @@ func (o *Options) resolveSeats() (err error) {
 	return nil
 }
 
-func (o *Options) defaultNodeAdvertise() (err error) {
+// statedNodeAddr returns the node's address if the options state or imply it, and otherwise "".
+func (o *Options) statedNodeAddr() string {
 	listenHost, port, _ := net.SplitHostPort(o.NodeListen)
 	host, _, _ := net.SplitHostPort(input.TrimAddr(o.Advertise))
-	switch {
-	case o.NodeAdvertise != "":
-	case host != "" && (listenHost == "" || net.ParseIP(listenHost).IsUnspecified()):
-		o.NodeAdvertise = net.JoinHostPort(host, port)
-	default:
-		o.NodeAdvertise, o.derivedAddr, err = seats.DefaultAdvertise(context.Background(), "--node-advertise", o.NodeListen, o.Seeds)
+	if o.NodeAdvertise == "" && host != "" && (listenHost == "" || net.ParseIP(listenHost).IsUnspecified()) {
+		return net.JoinHostPort(host, port)
 	}
-	return err
+	return o.NodeAdvertise
 }
 
 // storedIDs returns the IDs of the nodes in the data directory.
@@ -101,24 +103,21 @@ func (o *Options) runsAlone() bool { return len(o.Peers) == 1 && o.Peers[0].Addr
 
 // checkAlone keeps a replica whose seeds are missing by mistake from creating its own cluster.
 func (o *Options) checkAlone() error {
-	if len(o.Peers) != 1 {
-		return nil
+	var dirs []string
+	for _, id := range o.storedIDs() {
+		dirs = append(dirs, o.nodeDirOf(id))
 	}
 	switch {
-	case !o.runsAlone():
-	case o.Domain != "":
-		return invalid("--seeds", "", "at least one HOST:PORT for a replica with --failure-domain, or each replica would run alone")
+	case len(o.Peers) != 1:
+		return nil
+	case !o.runsAlone(): // The user has listed a single voter, which may have a domain.
+		return member.CheckAlone(launch.Service, "", dirs...)
 	case o.Voters != 0 && !seats.OnLoopback(o.HTTP, o.NodeListen):
-		return invalid("--seeds", "", "at least one HOST:PORT for a replica with --voters beyond loopback")
+		return member.NeedsSeeds(launch.Service, " for a replica with --voters beyond loopback")
 	case o.emptySeeds && !seats.OnLoopback(o.HTTP, o.NodeListen, o.Admin, cmp.Or(o.Advertise, o.HTTP)):
-		return invalid("--seeds", "", "at least one HOST:PORT for a replica beyond loopback; to run alone, omit the flag and "+seedsVariable)
+		return member.NeedsSeeds(launch.Service, " for a replica beyond loopback; to run alone, omit the flag and "+seedsVariable)
 	}
-	for _, id := range o.storedIDs() {
-		if dir := o.nodeDirOf(id); launch.HadSeats(dir) {
-			return invalid("--seeds", "", fmt.Sprintf("at least one HOST:PORT, because %s belongs to a cluster with seeds", dir))
-		}
-	}
-	return nil
+	return member.CheckAlone(launch.Service, o.Domain, dirs...)
 }
 
 // checkRenamed keeps a replica with a new ID from ignoring the node on its disk. Replicas on

@@ -23,7 +23,6 @@ import (
 	"example.com/tenure/internal/freeport"
 	"example.com/tenure/internal/httpapi"
 	"example.com/tenure/internal/logqueue"
-	"example.com/tenure/internal/seats"
 	"example.com/tenure/internal/wire/wiretest"
 	"example.com/tenure/node"
 )
@@ -97,7 +96,7 @@ func TestLoneReplicaWarns(t *testing.T) {
 		o, err := Options{Data: dir, Network: wiretest.NewNet().Host("127.0.0.1")}.resolve("notes")
 		must(t, err)
 		r := &Replica{options: o, log: logqueue.New(hclog.New(&hclog.LoggerOptions{Output: &log, Level: hclog.Warn}))}
-		n, err := r.openNode(t.Context(), r.nodeConfig())
+		n, err := r.openMember(t.Context())
 		must(t, err)
 		must(t, n.Close())
 		time.Sleep(time.Minute) // for the log, and for the node's watcher
@@ -249,7 +248,8 @@ func TestProbesFailWhenADerivedAddressLeavesTheHost(t *testing.T) {
 			o, err := given.resolve("notes")
 			must(t, err)
 			r := &Replica{name: "notes", options: o}
-			r.seats, err = seats.Open(t.Context(), seats.Config{Name: r.name, Node: r.nodeConfig(), Derived: derived})
+			r.options.derivedAddr = derived
+			r.member, err = r.openMember(t.Context())
 			must(t, err)
 			time.Sleep(time.Second)
 			for _, probe := range []http.HandlerFunc{r.serveLiveness, r.serveReadiness} {
@@ -259,7 +259,7 @@ func TestProbesFailWhenADerivedAddressLeavesTheHost(t *testing.T) {
 					t.Errorf("derived %v: got %d %s", derived, response.Code, response.Body)
 				}
 			}
-			must(t, r.seats.Close())
+			must(t, r.member.Close())
 			time.Sleep(time.Minute) // for closing connections
 		})
 	}

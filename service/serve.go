@@ -6,17 +6,12 @@ import (
 	"fmt"
 	"net"
 	"net/http"
-	"net/url"
-	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 
-	"example.com/tenure"
 	"example.com/tenure/internal/fleet/httpproxy"
-	"example.com/tenure/internal/fleet/keys"
 )
 
 const (
@@ -24,8 +19,6 @@ const (
 	// closeShare is the fraction of ShutdownTimeout, as a divisor, that is reserved
 	// for closing the fleet and the node.
 	closeShare = 6
-	// quietPeriod is how long no replica must have drained before a voter's node stops.
-	quietPeriod = time.Second
 	// lastCallTime is the end of the wait for running requests, in which forwarded long polls
 	// and streams are closed.
 	lastCallTime = 2 * time.Second
@@ -146,10 +139,8 @@ func closeUnusedAtShutdown(server *http.Server) {
 func (r *Replica) shutDown(server *http.Server, cause error) error {
 	ctx, cancel := context.WithTimeout(context.Background(), r.options.drainTimeout())
 	defer cancel()
-	var drainErr, stopErr, voteErr error
-	if r.seats != nil {
-		r.seats.HandOver() // now, because SIGKILL may interrupt the drain
-	}
+	var drainErr, stopErr error
+	r.member.HandOver() // now, because SIGKILL may interrupt the drain
 	if r.canHandOver(cause) {
 		time.Sleep(r.options.ShutdownDelay)
 		drainErr = r.fleet.Drain(ctx)
@@ -166,60 +157,14 @@ func (r *Replica) shutDown(server *http.Server, cause error) error {
 	r.tasks.cancel()
 	_ = server.Close() // its only error is from the listener
 	_ = r.closeFleet() // close reports its error
-	if r.seats != nil {
-		voteErr = r.seats.AwaitHandOver(ctx)
-	}
-	if r.node != nil && r.node.Err() == nil {
-		r.awaitOtherDrains(ctx)
-		if endsQuorum(r.node.Status()) {
-			r.log.Warn("this voter's exit ends the quorum; no tenant is served until a majority of the voters runs again", "id", r.options.ID)
-		}
-	}
+	voteErr := r.member.Leave(ctx)
 	return errors.Join(drainErr, stopErr, voteErr, r.close())
 }
 
 // canHandOver reports whether the replica may keep serving while its tenants move.
 func (r *Replica) canHandOver(cause error) bool {
-	lostOnlyNode := r.node != nil && r.node.Err() != nil && len(r.options.Peers) == 1
+	lostOnlyNode := r.member.OnlyVoter && r.member.Err() != nil
 	return !lostOnlyNode && !errors.Is(cause, errStoreChanged) && cause != errClosed
-}
-
-// awaitOtherDrains returns once no replica has been draining for quietPeriod.
-// Replicas that stop together need the nodes to release their leases.
-func (r *Replica) awaitOtherDrains(ctx context.Context) {
-	for last := time.Now(); time.Since(last) < quietPeriod && ctx.Err() == nil; sleep(ctx, quietPeriod/10) {
-		attempt, cancel := context.WithTimeout(ctx, quietPeriod)
-		page, err := r.node.List(attempt, tenure.Listing{Prefix: keys.Fleet(r.name).Members(), Limit: tenure.MaxListing})
-		cancel()
-		if err == nil && len(page.Views) == 0 {
-			return
-		}
-		if slices.ContainsFunc(page.Views, isDraining) {
-			last = time.Now()
-		}
-	}
-}
-
-// isDraining reads a member key.
-func isDraining(v tenure.View) bool {
-	_, query, _ := strings.Cut(v.Record.Key, "?")
-	attrs, _ := url.ParseQuery(query)
-	return v.Record.Held && !v.Expired && attrs.Has("leaving")
-}
-
-// endsQuorum reports whether the other reachable voters are no majority. It is false
-// for a cluster of one node, whose exit always ends it.
-func endsQuorum(s tenure.Status) bool {
-	voters, others := 0, 0
-	for _, m := range s.Members {
-		if m.Voter {
-			voters++
-			if m.Reachable && m.ID != s.ID {
-				others++
-			}
-		}
-	}
-	return voters > 1 && others == voters/2
 }
 
 // sleep returns false if ctx is cancelled first.

@@ -99,10 +99,8 @@ func (r *Replica) await(ctx context.Context, d dependency) error {
 
 // checkCluster includes a voter's own node, or a rollout would stop the next voter too early.
 func (r *Replica) checkCluster(ctx context.Context) error {
-	if r.embedded != nil {
-		if err := r.embedded.Ready(); err != nil {
-			return err
-		}
+	if err := r.member.Ready(); err != nil {
+		return err
 	}
 	_, err := r.cluster.List(ctx, tenure.Listing{Prefix: r.name + "/", Limit: 1})
 	return err
@@ -111,8 +109,8 @@ func (r *Replica) checkCluster(ctx context.Context) error {
 // checkStore binds first, so that nothing is written to a wrong store.
 func (r *Replica) checkStore(ctx context.Context) error {
 	err := r.store.Bind(ctx, r.cluster, r.name)
-	if err == nil && r.seats != nil {
-		err = r.seats.CheckRecord(ctx)
+	if err == nil {
+		err = r.member.CheckRecord(ctx)
 	}
 	if err == nil {
 		err = durable.Probe(ctx, r.location.Backend)

@@ -42,7 +42,7 @@ func (r *Replica) bindAgain() error {
 		err := r.store.Bind(ctx, r.cluster, r.name)
 		cancel()
 		waiting := errors.Is(err, tenure.ErrHeld) || errors.Is(err, tenure.ErrUnavailable)
-		if r.seats == nil || !waiting || !sleep(r.alive, time.Second) {
+		if !r.member.Recoverable || !waiting || !sleep(r.alive, time.Second) {
 			return err
 		}
 	}

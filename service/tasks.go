@@ -12,6 +12,7 @@ import (
 
 	"example.com/tenure/holder"
 	"example.com/tenure/internal/lockuse"
+	"example.com/tenure/internal/member"
 	"example.com/tenure/lock"
 )
 
@@ -101,7 +102,7 @@ func (t *tasks) stop(deadline time.Time, awaitUnlocks func()) error {
 
 // awaitUnlocks waits for work that holds a lock outside [Replica.Go], until shortly before the deadline.
 func (r *Replica) awaitUnlocks(deadline time.Time) {
-	ctx, cancel := context.WithTimeout(context.Background(), max(time.Until(deadline)-quietPeriod, lastWait))
+	ctx, cancel := context.WithTimeout(context.Background(), max(time.Until(deadline)-member.QuietPeriod, lastWait))
 	defer cancel()
 	if use := lockuse.Of(r.tasks.holder.Load()); use != nil && !use.Stop(ctx) {
 		r.log.Warn("releasing a lock that is still in use, so its work can overlap with that of the next holder; unlock it sooner, or raise --shutdown-timeout")

@@ -24,19 +24,33 @@ const (
 	lookupTimeout = 5 * time.Second
 )
 
-// Terms are the names under which a user knows the settings. Warnings use them.
+// Terms are the names under which a user knows the settings. Errors and warnings use them.
 type Terms struct {
 	ID, Peers, Listen string
 	ManualBootstrap   string
 	// TLS is empty if plain text beyond loopback needs the user's explicit consent.
 	TLS string
+
+	// The remaining fields are only for a replica, which can have seats.
+	Seeds, Count, Domain, Advertise string
+	NoSeeds                         string // how an error shows missing seeds
+	WithDomain                      string // why a replica with a failure domain needs seeds
+	ToJoin                          string // the advice for a replica that runs alone
 }
 
 // The terms of the three ways to start a node.
 var (
-	Embedded = Terms{ID: "Node.ID", Peers: "Node.Peers", Listen: "Node.Listen", ManualBootstrap: "Node.ManualBootstrap", TLS: "Node.TLS"}
-	Service  = Terms{ID: "--id", Peers: "--peers", Listen: "--node-listen", ManualBootstrap: "--bootstrap manual"}
-	Serve    = Terms{ID: "--id", Peers: "--peers", Listen: "--listen", ManualBootstrap: "--bootstrap manual"}
+	Embedded = Terms{
+		ID: "Node.ID", Peers: "Node.Peers", Listen: "Node.Listen", ManualBootstrap: "Node.ManualBootstrap", TLS: "Node.TLS",
+		Seeds: "voters.seeds", Count: "voters.count", Domain: "voters.domain", Advertise: "Node.Advertise",
+		NoSeeds: "none", WithDomain: "a failure domain, or each replica would own every key", ToJoin: "set Voters.Seeds",
+	}
+	Service = Terms{
+		ID: "--id", Peers: "--peers", Listen: "--node-listen", ManualBootstrap: "--bootstrap manual",
+		Seeds: "--seeds", Count: "--voters", Domain: "--failure-domain", Advertise: "--node-advertise",
+		NoSeeds: `""`, WithDomain: "--failure-domain, or each replica would run alone", ToJoin: "set --seeds or --peers",
+	}
+	Serve = Terms{ID: "--id", Peers: "--peers", Listen: "--listen", ManualBootstrap: "--bootstrap manual"}
 )
 
 // Open opens a node with fixed peers, and logs what is valid in cfg but may be a mistake.
@@ -55,9 +69,6 @@ func (t Terms) Open(ctx context.Context, cfg node.Config) (*node.Node, error) {
 	go t.watch(n, cfg)
 	return n, nil
 }
-
-// RunsAlone is the warning of a replica that has neither seeds nor peers, perhaps by mistake.
-const RunsAlone = "this replica has no seeds, so it runs alone in a cluster of its own; that suits only development"
 
 // SeatsFile is the file in which a replica with seeds records its cluster.
 const SeatsFile = "seats.json"

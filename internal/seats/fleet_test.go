@@ -198,7 +198,7 @@ func TestLastLeaderStopsWithoutAHandover(t *testing.T) {
 			r.HandOver()
 		}
 		waited := make(chan error)
-		go func() { waited <- voters[0].AwaitHandOver(l.Context()) }()
+		go func() { waited <- voters[0].Leave(l.Context()) }()
 		l.stop(voters[1:]...)
 		l.must(<-waited)
 		began := time.Now()

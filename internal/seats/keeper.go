@@ -190,14 +190,14 @@ func (k *Keeper) HandOver() { k.life.leave() }
 func (k *Keeper) Close() error {
 	ctx, cancel := context.WithTimeout(k.life.ctx, max(HandOverTimeout-k.life.leavingFor(), 4*lastAfter))
 	defer cancel()
-	err := k.AwaitHandOver(ctx)
+	err := k.Leave(ctx)
 	return errors.Join(err, k.shutDown())
 }
 
-// AwaitHandOver is the first part of Close, for a caller with its own deadline. If all replicas
+// Leave is the first part of Close, for a caller with its own deadline. If all replicas
 // stop, the last voters remain members, and their directories have the cluster. So does a voter
 // without a successor, if its removal would not lower the quorum.
-func (k *Keeper) AwaitHandOver(ctx context.Context) error {
+func (k *Keeper) Leave(ctx context.Context) error {
 	k.HandOver()
 	if k.life.closing.Swap(true) {
 		return nil

@@ -1,0 +1,77 @@
+package member
+
+import (
+	"context"
+	"errors"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"example.com/tenure"
+	"example.com/tenure/client"
+	"example.com/tenure/internal/fleet/keys"
+	"example.com/tenure/node"
+)
+
+// QuietPeriod is how long no replica must have drained before a service's fixed voter stops.
+const QuietPeriod = time.Second
+
+// A draining is a service's fixed voter. Its Leave waits while other replicas hand their tenants over.
+type draining struct {
+	*node.Node
+	unseated
+	cfg    Config
+	client *client.Client
+}
+
+func (d *draining) Close() error { return errors.Join(d.client.Close(), d.Node.Close()) }
+
+func (d *draining) Leave(ctx context.Context) error {
+	if d.Err() != nil {
+		return nil
+	}
+	d.awaitOtherDrains(ctx)
+	if endsQuorum(d.Status()) {
+		d.cfg.Log.Warn("this voter's exit ends the quorum; no tenant is served until a majority of the voters runs again", "id", d.cfg.Node.ID)
+	}
+	return nil
+}
+
+// awaitOtherDrains returns once no replica has been draining for QuietPeriod.
+// Replicas that stop together need the nodes to release their leases.
+func (d *draining) awaitOtherDrains(ctx context.Context) {
+	for last := time.Now(); time.Since(last) < QuietPeriod && ctx.Err() == nil; time.Sleep(QuietPeriod / 10) {
+		attempt, cancel := context.WithTimeout(ctx, QuietPeriod)
+		page, err := d.List(attempt, tenure.Listing{Prefix: keys.Fleet(d.cfg.Name).Members(), Limit: tenure.MaxListing})
+		cancel()
+		if err == nil && len(page.Views) == 0 {
+			return
+		}
+		if slices.ContainsFunc(page.Views, isDraining) {
+			last = time.Now()
+		}
+	}
+}
+
+// isDraining reads a member key.
+func isDraining(v tenure.View) bool {
+	_, query, _ := strings.Cut(v.Record.Key, "?")
+	attrs, _ := url.ParseQuery(query)
+	return v.Record.Held && !v.Expired && attrs.Has("leaving")
+}
+
+// endsQuorum reports whether the other reachable voters are no majority. It is false
+// for a cluster of one node, whose exit always ends it.
+func endsQuorum(s tenure.Status) bool {
+	voters, others := 0, 0
+	for _, m := range s.Members {
+		if m.Voter {
+			voters++
+			if m.Reachable && m.ID != s.ID {
+				others++
+			}
+		}
+	}
+	return voters > 1 && others == voters/2
+}
