@@ -106,7 +106,6 @@ var troubles = map[string]string{
 // nothing. Only how long a trouble must last is shortened.
 func TestAlerts(t *testing.T) {
 	longtest.Require(t)
-	program := prometheusTool(t, "prometheus")
 	rules, err := os.ReadFile("alerts.yaml")
 	if err != nil {
 		t.Fatal(err)
@@ -140,26 +139,7 @@ func TestAlerts(t *testing.T) {
 		// A job each, so that what is judged of a whole cluster is judged of one.
 		fmt.Fprintf(&jobs, "  - {job_name: %s, static_configs: [{targets: [%q]}]}\n", name, server.Listener.Addr())
 	}
-	dir := t.TempDir()
-	write := func(name, text string) string {
-		path := filepath.Join(dir, name)
-		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		return path
-	}
-	write("rules.yaml", regexp.MustCompile(`(?m)^ +for: .*\n`).ReplaceAllString(string(rules), ""))
-	config := write("prometheus.yaml", "global: {scrape_interval: 1s, evaluation_interval: 1s}\nrule_files: [rules.yaml]\nscrape_configs:\n"+jobs.String())
-
-	addr := freeport.For(t)
-	ctx, cancel := context.WithCancel(context.Background())
-	command := exec.CommandContext(ctx, program, "--config.file="+config, "--storage.tsdb.path="+filepath.Join(dir, "data"), "--web.listen-address="+addr, "--log.level=warn")
-	var said strings.Builder
-	command.Stderr = &said
-	if err := command.Start(); err != nil {
-		t.Fatal(err)
-	}
-	defer func() { cancel(); _ = command.Wait() }()
+	addr := startPrometheus(t, jobs.String())
 
 	deadline := time.Now().Add(time.Minute)
 	for {
@@ -178,10 +158,39 @@ func TestAlerts(t *testing.T) {
 			return
 		}
 		if time.Now().After(deadline) {
-			t.Fatalf("%s does not fire; firing are %v\n%s", missing, firing, said.String())
+			t.Fatalf("%s does not fire; firing are %v", missing, firing)
 		}
 		time.Sleep(200 * time.Millisecond)
 	}
+}
+
+// startPrometheus evaluates the shipped rules without their waiting times, and returns its address.
+func startPrometheus(t *testing.T, jobs string) string {
+	program := prometheusTool(t, "prometheus")
+	rules, err := os.ReadFile("alerts.yaml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir := t.TempDir()
+	write := func(name, text string) string {
+		path := filepath.Join(dir, name)
+		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		return path
+	}
+	write("rules.yaml", regexp.MustCompile(`(?m)^ +for: .*\n`).ReplaceAllString(string(rules), ""))
+	config := write("prometheus.yaml", "global: {scrape_interval: 1s, evaluation_interval: 1s}\nrule_files: [rules.yaml]\nscrape_configs:\n"+jobs)
+
+	addr := freeport.For(t)
+	ctx, cancel := context.WithCancel(context.Background())
+	command := exec.CommandContext(ctx, program, "--config.file="+config, "--storage.tsdb.path="+filepath.Join(dir, "data"), "--web.listen-address="+addr, "--log.level=warn")
+	command.Stderr = t.Output()
+	if err := command.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { cancel(); _ = command.Wait() })
+	return addr
 }
 
 func prometheusTool(t *testing.T, name string) string {

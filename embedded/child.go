@@ -5,10 +5,13 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
+	"time"
 
 	"example.com/tenure/client"
 	"example.com/tenure/internal/httpapi"
@@ -139,6 +142,24 @@ type remote struct {
 	api            *httpapi.Client // of the child's node
 	stopInheriting func()
 }
+
+// metricsTimeout leaves a scraper enough time to get the holder's series while the child hangs.
+const metricsTimeout = 2 * time.Second
+
+// WriteMetrics omits the series of the child's Go runtime and process, whose names the program's
+// registry already has.
+func (r *remote) WriteMetrics(w io.Writer) error {
+	ctx, cancel := context.WithTimeout(context.Background(), metricsTimeout)
+	defer cancel()
+	text, err := r.api.Metrics(ctx)
+	if err != nil { // An error would fail the scrape, just when the holder's series matter.
+		text = "# HELP tenure_ready 1 if the node can serve requests.\n# TYPE tenure_ready gauge\ntenure_ready 0\n"
+	}
+	_, err = io.WriteString(w, strings.Join(tenureSeries.FindAllString(text, -1), ""))
+	return err
+}
+
+var tenureSeries = regexp.MustCompile(`(?m)^(# \w+ )?tenure_.*\n`)
 
 // relative shortens a path inside the working directory, whose parents the user may not be
 // allowed to search.

@@ -31,6 +31,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"io"
+	"net/http"
 	"sync"
 	"time"
 
@@ -97,6 +99,7 @@ type Replica struct {
 	operator member.Operator
 	cluster  Cluster
 	holder   *holder.Holder
+	page     http.Handler
 	close    func() error
 }
 
@@ -137,7 +140,7 @@ func newReplica(n member.Node, operator member.Operator, at member.Location, clu
 		releaseErr := h.Close(context.Background())
 		return errors.Join(releaseErr, n.Close())
 	}
-	return &Replica{node: n, operator: operator, cluster: cluster, holder: h, close: sync.OnceValue(closeAll)}, nil
+	return &Replica{node: n, operator: operator, cluster: cluster, holder: h, page: member.StatusPage(n, at, replica.Node), close: sync.OnceValue(closeAll)}, nil
 }
 
 // Holder returns the holder of the replica's leases.
@@ -148,6 +151,20 @@ func (r *Replica) Locks() *lock.Locks { return lock.New(r.holder) }
 
 // Cluster returns the holder's store, which can also read and watch keys.
 func (r *Replica) Cluster() Cluster { return r.cluster }
+
+// WriteMetrics writes the series of the holder and of the node in Prometheus' text format. Pass
+// the replica to metrics.Collect to add them to the program's registry. While a node in a child
+// process does not respond, its only series is tenure_ready, with the value 0.
+func (r *Replica) WriteMetrics(w io.Writer) error {
+	return errors.Join(r.holder.WriteMetrics(w), r.node.WriteMetrics(w))
+}
+
+// StatusPage returns the cluster's read-only status page, which works at any path. A replica
+// that does not vote shows the page of a voter.
+//
+// The handler checks no credentials, and shows the names of all keys, tenants and replicas, so
+// mount it behind the program's own login. It masks the secrets with which replicas identify each other.
+func (r *Replica) StatusPage() http.Handler { return r.page }
 
 // Done is closed when the node has failed or was closed, or when its process has exited.
 // The node does not restart, so finish the running work, call Close and exit.

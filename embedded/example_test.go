@@ -5,10 +5,14 @@ import (
 	"fmt"
 	"log"
 	"log/slog"
+	"net/http"
+
+	"github.com/prometheus/client_golang/prometheus"
 
 	"example.com/tenure/auth"
 	"example.com/tenure/embedded"
 	"example.com/tenure/holder"
+	"example.com/tenure/metrics"
 	"example.com/tenure/node"
 	"example.com/tenure/slogadapter"
 )
@@ -90,4 +94,14 @@ func ExampleReplica_Holder() {
 	if err := remove(ctx, r.Holder(), "tenant-42"); err != nil {
 		log.Print(err)
 	}
+}
+
+// A program adds the replica to its own metrics and to its own administration pages.
+func ExampleReplica_StatusPage() {
+	var r *embedded.Replica                          // from embedded.Open
+	var requireLogin func(http.Handler) http.Handler // the program's middleware
+
+	prometheus.MustRegister(metrics.Collect(r))
+	mux := http.NewServeMux()
+	mux.Handle("/admin/tenure/", requireLogin(r.StatusPage()))
 }

@@ -2,6 +2,8 @@ package embedded
 
 import (
 	"errors"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
@@ -91,4 +93,23 @@ func TestMainInsideATestStartsNoChild(t *testing.T) {
 	if _, started := r.node.(*remote); started || calls != 1 {
 		t.Errorf("a child started: %t; config ran %d times", started, calls)
 	}
+}
+
+func TestMetricsAndPageOfAChild(t *testing.T) {
+	t.Parallel()
+	r, err := launcher.Open(within(t), setup{Peers: freePeers(t, 1), Dir: t.TempDir()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer r.Close()
+	shows := func(status int, series string) bool {
+		var text strings.Builder
+		err := r.WriteMetrics(&text)
+		page := httptest.NewRecorder()
+		r.StatusPage().ServeHTTP(page, httptest.NewRequest("GET", "/", nil))
+		return err == nil && page.Code == status && strings.Contains(text.String(), series) && strings.Contains(text.String(), "\ntenure_holder_fenced_total ")
+	}
+	eventually(t, "the child is shown as ready", func() bool { return shows(http.StatusOK, "\ntenure_ready 1\n") })
+	r.node.(*remote).cmd.Process.Kill()
+	eventually(t, "the child is shown as dead", func() bool { return shows(http.StatusServiceUnavailable, "\ntenure_ready 0\n") })
 }

@@ -16,6 +16,7 @@ import (
 	"example.com/tenure/internal/logqueue"
 	"example.com/tenure/internal/owners"
 	"example.com/tenure/internal/route"
+	"example.com/tenure/internal/wire"
 )
 
 const (
@@ -168,6 +169,9 @@ func (p *process) Ready() error {
 	}
 	return nil
 }
+
+// Referral returns the voters that the child has reported last.
+func (p *process) Referral() *wire.Referral { return cmp.Or(p.state.Load(), new(state)).Referral }
 
 // HandOver asks the child to hand its vote over. The pipe has room, because the child has
 // read the first request.

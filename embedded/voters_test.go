@@ -92,11 +92,25 @@ func TestTooLongATTLIsNotReady(t *testing.T) {
 			defer cancel()
 			initErr := r.Init(ctx)
 			time.Sleep(10 * time.Second)
-			if err := r.Ready(); err == nil || !strings.Contains(err.Error(), "tenure cluster --largest-ttl 10s") {
+			if err := r.Ready(); err == nil || !strings.Contains(err.Error(), "lower Holder.TTL, or run 'tenure cluster --largest-ttl 10s'") {
 				t.Errorf("%s: got %v after %v", name, err, initErr)
 			}
 			r.Close()
 			time.Sleep(time.Minute) // for closing connections
 		})
+	}
+}
+
+func TestAReplicaRunsAloneOnAFreePort(t *testing.T) {
+	t.Parallel()
+	r, err := embedded.Open(t.Context(), embedded.Config{
+		Voters: &embedded.Voters{Name: "a"}, Node: node.Config{Listen: "127.0.0.1:0", Dir: t.TempDir(), Logger: hclog.NewNullLogger()},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer r.Close()
+	if _, err := r.Holder().Acquire(t.Context(), "key"); err != nil {
+		t.Error(err)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"net/http"
 
 	"github.com/hashicorp/go-hclog"
 
@@ -84,3 +85,10 @@ func (r *Replica) nodeConfig() node.Config {
 	cfg.Logger = cmp.Or(cfg.Logger, hclog.NewNullLogger())
 	return cfg
 }
+
+// StatusPage returns the cluster's read-only status page, which works at any path. A replica
+// that does not vote shows the page of a voter.
+//
+// The handler checks no credentials, and shows the names of all keys, tenants and replicas, so
+// mount it behind the program's own login. It masks the secrets with which replicas identify each other.
+func (r *Replica) StatusPage() http.Handler { return r.member.Page }

@@ -51,7 +51,7 @@ type Options struct {
 	Admin string
 
 	// Peers lists the replicas that embed a voting node. Every other replica is a
-	// client of them. The default is this replica alone, at 127.0.0.1:7501.
+	// client of them. The default is this replica alone, at NodeListen or 127.0.0.1:7501.
 	Peers []node.Peer
 	// Seeds replaces Peers in a fleet that scales: the replicas then choose their voters. It has
 	// the HOST:PORT of some replicas' nodes, such as one DNS name for all. ID, HTTP and the
@@ -69,7 +69,8 @@ type Options struct {
 	// default is NodeListen, with this host's IP address if that names no single interface.
 	NodeAdvertise string
 	// NodeListen is the address on which the node listens. The default is this
-	// replica's address in Peers, or the port of the first seed.
+	// replica's address in Peers, or the port of the first seed. A replica that runs alone
+	// can use any loopback address, and port 0 selects a free port.
 	NodeListen string
 	// Cluster lists standalone nodes, and replaces Peers.
 	Cluster []string
@@ -145,8 +146,9 @@ type Options struct {
 	// These are true if the user has not chosen ShutdownTimeout, ID and HTTP.
 	defaultTimeout, defaultID, defaultHTTP bool
 
-	emptySeeds  bool // Seeds, its flag or its variable is set, but names no address
-	derivedAddr bool // the replica has chosen NodeAdvertise from the host's addresses
+	emptySeeds  bool   // Seeds, its flag or its variable is set, but names no address
+	derivedAddr bool   // the replica has chosen NodeAdvertise from the host's addresses
+	aloneAddr   string // replaces defaultNode for a replica that runs alone
 }
 
 // resolve validates o and returns it with the defaults filled in. It creates nothing.
@@ -273,10 +275,10 @@ func (o *Options) resolveCluster() (err error) {
 		return errors.New("--peers and --cluster are mutually exclusive: replicas either embed the nodes or use standalone ones")
 	}
 	if len(listed)+len(cluster) == 0 && !o.hasSeats() {
-		listed = []node.Peer{{ID: o.ID, Addr: defaultNode}}
-		if _, port, err := net.SplitHostPort(input.TrimAddr(o.NodeListen)); err == nil && !strings.HasSuffix(defaultNode, ":"+port) && o.Network == nil && !o.emptySeeds {
-			return invalid("--node-listen", o.NodeListen, "an address with the port of "+defaultNode+", where a single replica reaches its node; for another port, set --peers or --seeds")
+		if err := o.resolveAlone(); err != nil {
+			return err
 		}
+		listed = []node.Peer{{ID: o.ID, Addr: cmp.Or(o.aloneAddr, defaultNode)}}
 	}
 	o.Peers, o.Cluster = nil, nil
 	for _, addr := range cluster {

@@ -39,10 +39,6 @@ import (
 	"example.com/tenure/auth"
 	"example.com/tenure/client"
 	"example.com/tenure/durable"
-	"example.com/tenure/fleet"
-	"example.com/tenure/internal/fleet/disk"
-	"example.com/tenure/internal/fleet/httpproxy"
-	"example.com/tenure/internal/fleet/local"
 	"example.com/tenure/internal/fleet/task"
 	"example.com/tenure/internal/launch"
 	"example.com/tenure/internal/logqueue"
@@ -52,24 +48,25 @@ import (
 	"example.com/tenure/node"
 )
 
-// A Replica is one process of a service. Call [Join] and then [Replica.Serve], once each.
+// A Replica is one process of a service. Call [Join] if it has tenants, and then [Replica.Serve], once each.
 type Replica struct {
 	name    string
 	options Options
 	log     *logqueue.Logger // the replica's lifecycle
 	partLog hclog.Logger     // for the node and the fleet
 
-	member   *member.Member // nil until it has opened; set under mu, because the probes are served earlier
-	cluster  *client.Client
-	location *durable.Location // nil with NoStore
-	recordAt *durable.Location // nil without AutoRecover
-	store    *durable.Store    // nil with NoStore
-	listener net.Listener
-	idle     *idleConns
-	https    *keyPair // nil without --https-cert
-	admin    *http.Server
-	fleet    anyFleet // nil before Join
-	indirect bool     // the fleet's transport connects to replicas as a client does
+	member     *member.Member // nil until it has opened; set under mu, because the probes are served earlier
+	cluster    *client.Client
+	location   *durable.Location // nil with NoStore
+	recordAt   *durable.Location // nil without AutoRecover
+	store      *durable.Store    // nil with NoStore
+	listener   net.Listener
+	idle       *idleConns
+	https      *keyPair // nil without --https-cert
+	admin      *http.Server
+	fleet      anyFleet // nil before Join
+	joinCalled bool
+	indirect   bool // the fleet's transport connects to replicas as a client does
 
 	tasks tasks
 
@@ -219,87 +216,6 @@ func (r *Replica) during(ctx context.Context) (context.Context, func()) {
 	return ctx, func() { stop(); cancel() }
 }
 
-// Join makes the replica a member of its fleet. It sets the Name, Cluster, Replica,
-// Addr and TLS of cfg, and the Logger, Check and Ping unless cfg has them. A MaxRunning of 0
-// becomes [fleet.AutoRunning]. Alarms start at [Replica.Serve], so they can use the
-// methods that are registered before it. The replica closes the fleet. After an error,
-// call [Replica.Close].
-func Join[T any](ctx context.Context, r *Replica, cfg fleet.Config[T]) (*fleet.Fleet[T], error) {
-	if r.fleet != nil {
-		return nil, errors.New("service.Join: the replica has already joined its fleet")
-	}
-	o := &r.options
-	cfg.Name, cfg.Cluster, cfg.Replica, cfg.Addr, cfg.TLS = r.name, r.cluster, o.ID, o.Advertise, o.tls()
-	cfg.TTL, cfg.Logger = cmp.Or(o.TTL, cfg.TTL), cmp.Or(cfg.Logger, r.partLog)
-	cfg.Affinity = cfg.Affinity || o.Affinity
-	cfg.MaxRunning = cmp.Or(o.MaxRunning, cfg.MaxRunning, fleet.AutoRunning)
-	cfg.MaxOpening = cmp.Or(o.MaxOpening, cfg.MaxOpening)
-	cfg.MaxClosing = cmp.Or(o.MaxClosing, cfg.MaxClosing)
-	cfg.Grace = cmp.Or(o.Grace, cfg.Grace)
-	cfg.SocketIdle = cmp.Or(o.SocketIdle, cfg.SocketIdle)
-	if cfg.Check == nil && r.store != nil {
-		cfg.Check = r.store.Check
-	}
-	if cfg.Ping == nil && r.store != nil {
-		cfg.Ping = func(ctx context.Context) error {
-			_, err := r.store.Identity(ctx)
-			return err
-		}
-	}
-	cfg.Ping = r.withPermitCheck(cfg.Ping)
-	cfg.Ping = disk.NewProbe(o.Data).With(cfg.Ping)
-	if cfg.Transport == nil && o.Network != nil {
-		cfg.Transport = transportOn(o.Network)
-	}
-	r.indirect = cfg.Transport != nil && cfg.TLS == nil && !httpproxy.Direct(cfg.Transport, cfg.Addr)
-	var repair *alarmRepair
-	if r.member.Recoverable && cfg.Alarm != nil && cfg.Open != nil {
-		if r.store == nil && cfg.Tenants.IsOnDemand() {
-			return nil, errAlarmsNeedStore
-		}
-		repair = &alarmRepair{Replica: r}
-		guardOpen(repair, &cfg)
-	}
-	ctx, cancel := r.during(ctx)
-	defer cancel()
-	extras := local.ExtrasOf[T](ctx)
-	extras.Ready = r.serving.Done()
-	extras.Listens = true
-	f, err := fleet.Join(local.WithExtras(ctx, extras), cfg)
-	if err != nil {
-		return nil, cmp.Or(context.Cause(r.alive), err)
-	}
-	r.fleet, r.closeFleet, r.listener = f, sync.OnceValue(f.Close), f.Listener(roomyListener{r.listener, r.idle})
-	r.AddMetrics(r.tasks.withLockMetrics(f.WriteMetrics))
-	o.Grace = cfg.Grace
-	r.allowForGrace()
-	if cfg.Run != nil {
-		r.allowForRun(cfg.Patience)
-	}
-	if repair != nil {
-		if err := repair.start(ctx); err != nil {
-			return nil, err
-		}
-	}
-	if cfg.Alarm != nil {
-		warn := time.AfterFunc(10*time.Second, func() { r.log.Warn("no alarm runs until the program calls Serve") })
-		context.AfterFunc(r.serving, func() { warn.Stop() })
-		context.AfterFunc(r.alive, func() { warn.Stop() })
-	}
-	return f, nil
-}
-
-func transportOn(network node.Network) *http.Transport {
-	return &http.Transport{
-		MaxIdleConnsPerHost: 256, IdleConnTimeout: time.Minute,
-		DialContext: func(ctx context.Context, _, addr string) (net.Conn, error) {
-			ctx, cancel := context.WithTimeout(ctx, time.Second)
-			defer cancel()
-			return network.Dial(ctx, addr)
-		},
-	}
-}
-
 // Store returns the store of the tenants' data. It is bound to the fleet. With
 // [Options.NoStore], it is nil.
 func (r *Replica) Store() *durable.Store { return r.store }
@@ -309,7 +225,11 @@ func (r *Replica) Cluster() *client.Client { return r.cluster }
 
 // Options returns the options in effect, with the defaults, the addresses of the
 // listeners and the logger filled in.
-func (r *Replica) Options() Options { return r.options }
+func (r *Replica) Options() Options {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.options
+}
 
 // Close stops the replica without handing its tenants over first. [Replica.Serve]
 // calls it, and it can be called again.

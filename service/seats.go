@@ -98,8 +98,27 @@ func (o *Options) storedIDs() (ids []string) {
 	return ids
 }
 
+// resolveAlone lets a replica without seeds and peers use another port than the default. A custom
+// network keeps the default address, which it may map to the listener.
+func (o *Options) resolveAlone() (err error) {
+	listen := input.TrimAddr(o.NodeListen)
+	_, port, malformed := net.SplitHostPort(listen)
+	switch {
+	case malformed != nil || o.Network != nil && o.Network != node.TCP():
+	case seats.OnLoopback(listen) && listen != "localhost:7501": // Existing directories list that address as defaultNode.
+		o.NodeListen, err = o.listenAddr("--node-listen", o.NodeListen)
+		o.NodeListen = member.WithFreePort(o.NodeListen)
+		o.aloneAddr = o.NodeListen
+	case !strings.HasSuffix(defaultNode, ":"+port) && !o.emptySeeds:
+		err = invalid("--node-listen", o.NodeListen, "on loopback for a replica that runs alone; for another address, set --peers or --seeds")
+	}
+	return err
+}
+
 // runsAlone reports whether the resolved options have the default peers.
-func (o *Options) runsAlone() bool { return len(o.Peers) == 1 && o.Peers[0].Addr == defaultNode }
+func (o *Options) runsAlone() bool {
+	return len(o.Peers) == 1 && o.Peers[0].Addr == cmp.Or(o.aloneAddr, defaultNode)
+}
 
 // checkAlone keeps a replica whose seeds are missing by mistake from creating its own cluster.
 func (o *Options) checkAlone() error {

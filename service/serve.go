@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"example.com/tenure/fleet"
 	"example.com/tenure/internal/fleet/httpproxy"
 )
 
@@ -28,8 +29,24 @@ const (
 // unready, waits for ShutdownDelay, hands the tenants over, finishes the running
 // requests and the functions of [Replica.Go], and closes the replica, all within ShutdownTimeout.
 //
+// A service without tenants need not call [Join], and may then pass a nil handler, which
+// responds with 404.
+//
 // It returns nil after a complete shutdown that ctx requested.
 func (r *Replica) Serve(ctx context.Context, handler http.Handler) error {
+	if !r.joinCalled {
+		// Without Open, the fleet is only a gateway, which holds no key.
+		_, err := Join(ctx, r, fleet.Config[struct{}]{})
+		if err != nil && ctx.Err() != nil {
+			return errors.Join(context.Cause(r.alive), r.Close())
+		}
+		if err != nil {
+			return errors.Join(err, r.Close())
+		}
+		if handler == nil {
+			handler = http.NotFoundHandler()
+		}
+	}
 	if r.fleet == nil || handler == nil {
 		return errors.Join(errors.New("service: Serve needs a handler, and a successful Join"), r.Close())
 	}

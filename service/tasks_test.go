@@ -148,8 +148,7 @@ func TestShutdownClosesAForwardedLongPoll(t *testing.T) {
 
 func TestNodeThatCouldNotBeReachedIsRefused(t *testing.T) {
 	for _, o := range []Options{
-		{NodeListen: "127.0.0.1:0"},
-		{NodeListen: "127.0.0.1:7600"},
+		{NodeListen: ":7600", Insecure: true},
 		{NodeListen: "127.0.0.1:0", Peers: []node.Peer{{ID: "r1", Addr: "127.0.0.1:7600"}}},
 		{NodeListen: "127.0.0.1:0", Seeds: []string{"127.0.0.1:7600"}, NodeAdvertise: "127.0.0.1:7600"},
 	} {
@@ -186,19 +185,17 @@ func TestServiceWithoutTenantsUsesLocks(t *testing.T) {
 	r, err := Start(t.Context(), "jobs", &Options{ID: "r1", Peers: s.peers, HTTP: freeport.For(t), Data: s.dir, NoStore: true, Logger: hclog.NewNullLogger()})
 	must(t, err)
 	defer r.Close()
-	_, err = Join(t.Context(), r, fleet.Config[struct{}]{})
-	must(t, err)
 	ctx, stop := context.WithTimeout(t.Context(), time.Minute)
 	defer stop()
 	r.Go(func(context.Context) error {
-		return r.Locks().Campaign(ctx, "job", func(ctx context.Context) error {
+		return r.Locks().Campaign(ctx, r.Options().ID, func(ctx context.Context) error {
 			defer stop()
 			for r.Ready() != nil && sleep(ctx, 10*time.Millisecond) {
 			}
 			return nil
 		})
 	})
-	must(t, r.Serve(ctx, http.NotFoundHandler()))
+	must(t, r.Serve(ctx, nil))
 	if ctx.Err() != context.Canceled {
 		t.Error("the replica has not become a ready leader")
 	}

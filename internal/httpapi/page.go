@@ -87,9 +87,11 @@ type pageView struct {
 // Overview reports whether the page shows the whole cluster.
 func (v *pageView) Overview() bool { return v.Key+v.Prefix+v.Owner+v.Fleet+v.Replica == "" }
 
+var pageParameters = []string{"key", "at", "before", "prefix", "owner", "fleet", "replica", "cursor", "internal"}
+
 // page serves the status page.
 func (s *server) page(r *request) (any, error) {
-	values, err := query(r, "key", "at", "before", "prefix", "owner", "fleet", "replica", "cursor", "internal")
+	values, err := query(r, pageParameters...)
 	if err != nil {
 		return nil, err
 	}

@@ -3,6 +3,7 @@ package invalid
 
 import (
 	"fmt"
+	"time"
 
 	"example.com/tenure"
 )
@@ -18,4 +19,14 @@ func NotFinalized(key string, has, needs uint8) error {
 func ForgetUnrecorded(key string) error {
 	return &tenure.InvalidError{Key: key, Field: "forget", Value: "of an unrecorded tenure",
 		Bound: "of an ordinary tenure: delete this key's data in the data store instead"}
+}
+
+// ExplainTTL returns the refusal of a request with that TTL. If only the cluster's setting rules
+// the TTL out, it first adds how to change that setting.
+func ExplainTTL(err error, ttl time.Duration) error {
+	refusal, ok := err.(*tenure.InvalidError)
+	if ok && refusal.Field == "ttl" && tenure.ValidateTTL(ttl, tenure.MaxTTL) == nil {
+		refusal.Bound += fmt.Sprintf(", which is the cluster's largest TTL: lower the TTL, or run 'tenure cluster --largest-ttl %v'", ttl)
+	}
+	return err
 }

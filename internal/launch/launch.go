@@ -32,22 +32,23 @@ type Terms struct {
 	TLS string
 
 	// The remaining fields are only for a replica, which can have seats.
-	Seeds, Count, Domain, Advertise string
-	NoSeeds                         string // how an error shows missing seeds
-	WithDomain                      string // why a replica with a failure domain needs seeds
-	ToJoin                          string // the advice for a replica that runs alone
+	Seeds, Count, Domain, Advertise, TTL string
+
+	NoSeeds    string // how an error shows missing seeds
+	WithDomain string // why a replica with a failure domain needs seeds
+	ToJoin     string // the advice for a replica that runs alone
 }
 
 // The terms of the three ways to start a node.
 var (
 	Embedded = Terms{
 		ID: "Node.ID", Peers: "Node.Peers", Listen: "Node.Listen", ManualBootstrap: "Node.ManualBootstrap", TLS: "Node.TLS",
-		Seeds: "voters.seeds", Count: "voters.count", Domain: "voters.domain", Advertise: "Node.Advertise",
+		Seeds: "voters.seeds", Count: "voters.count", Domain: "voters.domain", Advertise: "Node.Advertise", TTL: "Holder.TTL",
 		NoSeeds: "none", WithDomain: "a failure domain, or each replica would own every key", ToJoin: "set Voters.Seeds",
 	}
 	Service = Terms{
 		ID: "--id", Peers: "--peers", Listen: "--node-listen", ManualBootstrap: "--bootstrap manual",
-		Seeds: "--seeds", Count: "--voters", Domain: "--failure-domain", Advertise: "--node-advertise",
+		Seeds: "--seeds", Count: "--voters", Domain: "--failure-domain", Advertise: "--node-advertise", TTL: "--ttl (Options.TTL)",
 		NoSeeds: `""`, WithDomain: "--failure-domain, or each replica would run alone", ToJoin: "set --seeds or --peers",
 	}
 	Serve = Terms{ID: "--id", Peers: "--peers", Listen: "--listen", ManualBootstrap: "--bootstrap manual"}

@@ -158,7 +158,7 @@ func (s *Sequencer) invalid(c *fsm.Command, r *fsm.Result) error {
 	if c.Kind == fsm.Acquire || c.Kind == fsm.Renew {
 		if err, ok := tenure.ValidateTTL(c.TTL, largest).(*tenure.InvalidError); ok {
 			err.Key = c.Key
-			return err
+			return invalid.ExplainTTL(err, c.TTL)
 		}
 	}
 	if c.Kind == fsm.Cluster {

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"io"
+	"net"
+	"strings"
 
 	"example.com/tenure/client"
 	"example.com/tenure/internal/httpapi"
@@ -65,3 +67,17 @@ func (clientOnly) Ready() error                 { return nil }
 func (clientOnly) Done() <-chan struct{}        { return nil }
 func (clientOnly) Err() error                   { return nil }
 func (clientOnly) WriteMetrics(io.Writer) error { return nil }
+
+// WithFreePort replaces port 0 in the address of a replica that runs alone, because a node must
+// know its own address before it listens. It returns any other address unchanged.
+func WithFreePort(addr string) string {
+	if !strings.HasSuffix(addr, ":0") {
+		return addr
+	}
+	l, err := net.Listen("tcp", addr)
+	if err != nil {
+		return addr // The caller refuses port 0.
+	}
+	defer l.Close()
+	return l.Addr().String()
+}

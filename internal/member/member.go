@@ -7,6 +7,7 @@ import (
 	"cmp"
 	"context"
 	"io"
+	"net/http"
 
 	"example.com/tenure"
 	"example.com/tenure/internal/httpapi"
@@ -31,6 +32,8 @@ type Member struct {
 	Cluster Cluster
 	// Operator is nil for a service without seats, whose operator uses the node's port.
 	Operator Operator
+	// Page is the result of [StatusPage].
+	Page http.Handler
 	// Recoverable says that a recovery can replace the cluster while the replica runs.
 	Recoverable bool
 	// OnlyVoter says that the client knows no other node, and so is useless once this one has stopped.
@@ -52,17 +55,18 @@ type Node interface {
 	Done() <-chan struct{}
 	Err() error
 	Close() error
+	WriteMetrics(w io.Writer) error
+	// Referral returns the voters that have seats, or nil.
+	Referral() *wire.Referral
 }
 
 // A Role is one way to take part in a cluster. [seats.Keeper] describes the methods.
 type Role interface {
 	Node
-	WriteMetrics(w io.Writer) error
 	// Leave waits while other replicas need the node. The replica must have released its leases.
 	Leave(ctx context.Context) error
 
 	Lineage() httpapi.Lineage
-	Referral() *wire.Referral
 	Alive() error
 	CheckFollowed() error
 	CheckRecord(ctx context.Context) error
@@ -79,13 +83,18 @@ type Operator interface {
 func Open(ctx context.Context, cfg Config) (*Member, error) {
 	cfg.Node.Logger = logqueue.New(cfg.Node.Logger)
 	cfg.Log = cmp.Or(cfg.Log, cfg.Node.Logger)
-	switch {
-	case len(cfg.Seeds) > 0:
-		return openSeated(ctx, cfg)
-	case cfg.Client != nil:
-		return openWithClient(ctx, cfg)
+	open := openAnnounced
+	if len(cfg.Seeds) > 0 {
+		open = openSeated
+	} else if cfg.Client != nil {
+		open = openWithClient
 	}
-	return openAnnounced(ctx, cfg)
+	m, err := open(ctx, cfg)
+	if err != nil {
+		return nil, err
+	}
+	m.Page = StatusPage(m, m.Location, cfg.Node)
+	return m, nil
 }
 
 func openSeated(ctx context.Context, cfg Config) (*Member, error) {

@@ -134,7 +134,6 @@ func TestErrorsOfEachMode(t *testing.T) {
 		{serve(service.Options{Seeds: []string{""}, Insecure: true, NodeListen: ":1"}), `invalid --seeds "": must be at least one HOST:PORT for a replica beyond loopback; to run alone, omit the flag and TENURE_SEEDS`},
 		{voters(embedded.Voters{}, node.Config{Dir: used}), `invalid voters.seeds none: must be at least one HOST:PORT, because used/node-r1 belongs to a cluster with seeds`},
 		{serve(service.Options{Data: "used"}), `invalid --seeds "": must be at least one HOST:PORT, because used/node-r1 belongs to a cluster with seeds`},
-		{voters(embedded.Voters{}, node.Config{Listen: "127.0.0.1:0"}), `invalid peers "127.0.0.1:0": must be HOST:PORT that other nodes can reach`},
 	} {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		err := test.start(ctx, wiretest.NewNet().Host("127.0.0.1"))

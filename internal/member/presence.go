@@ -10,7 +10,6 @@ import (
 	"example.com/tenure"
 	"example.com/tenure/holder"
 	"example.com/tenure/internal/httpapi"
-	"example.com/tenure/internal/seats"
 	"example.com/tenure/lock"
 	"example.com/tenure/node"
 )
@@ -36,6 +35,10 @@ type announced struct {
 }
 
 func openAnnounced(ctx context.Context, cfg Config) (*Member, error) {
+	if cfg.Alone && cfg.Node.Advertise == "" && cfg.Node.Network == nil {
+		cfg.Node.Listen = WithFreePort(cfg.Node.Listen)
+		cfg.Node.Peers = []node.Peer{{ID: cfg.Node.ID, Addr: cfg.Node.Listen}}
+	}
 	n, err := openFixed(ctx, cfg)
 	if err != nil {
 		return nil, err
@@ -65,7 +68,7 @@ func (m *announced) Recover(context.Context, httpapi.RecoverRequest) (httpapi.Re
 
 // Ready also requires that the cluster grants the holder's TTL.
 func (m *announced) Ready() error {
-	return cmp.Or(m.Node.Ready(), seats.CheckTTL(m.cfg.TTL, m.Status().LargestTTL))
+	return cmp.Or(m.Node.Ready(), m.cfg.CheckTTL(m.Status().LargestTTL))
 }
 
 // stayPresent holds the key until the presence holder or the node is closed. A killed

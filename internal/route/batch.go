@@ -8,6 +8,7 @@ import (
 
 	"example.com/tenure"
 	"example.com/tenure/fsm"
+	"example.com/tenure/internal/invalid"
 	"example.com/tenure/internal/outcome"
 )
 
@@ -75,7 +76,7 @@ func (b Batch) checkUnit(i, end int, largest time.Duration) error {
 			continue
 		}
 		if err := fsm.Check(&b.Commands[i], b.wait(i), largest); err != nil {
-			return err
+			return invalid.ExplainTTL(err, b.Commands[i].TTL)
 		}
 	}
 	return nil

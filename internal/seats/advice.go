@@ -79,7 +79,7 @@ func (a *advisor) noLeader() string {
 	return fmt.Sprintf("%s: to create one, run %s; if one existed, %s", text, a.cfg.command("init", addr), ifExisted)
 }
 
-func (a *advisor) checkTTL() error { return CheckTTL(a.cfg.TTL, largestTTL(a.view.Lineage())) }
+func (a *advisor) checkTTL() error { return a.cfg.CheckTTL(largestTTL(a.view.Lineage())) }
 
 // rival describes another working cluster with the same name, or returns "".
 func (a *advisor) rival() string {

@@ -92,12 +92,12 @@ func CheckName(field, name string) error {
 	return nil
 }
 
-// CheckTTL returns an error if a cluster's largest TTL is known, and below a replica's TTL.
-func CheckTTL(ttl, largest time.Duration) error {
-	if largest == 0 || ttl <= largest {
+// CheckTTL returns an error if a cluster's largest TTL is known, and below the replica's TTL.
+func (c *Config) CheckTTL(largest time.Duration) error {
+	if largest == 0 || c.TTL <= largest {
 		return nil
 	}
-	return refuse("this replica can hold no lease, because its TTL of %v exceeds the cluster's largest TTL of %v: lower it, or run 'tenure cluster --largest-ttl %[1]v'", ttl, largest)
+	return refuse("this replica can hold no lease, because its TTL of %v exceeds the cluster's largest TTL of %v: lower %s, or run 'tenure cluster --largest-ttl %[1]v'", c.TTL, largest, c.Terms.TTL)
 }
 
 // ParseSeeds returns the addresses in items, each of which may be a list or empty.
