@@ -31,7 +31,8 @@ type Voters struct {
 	Name string
 	// Seeds are HOST:PORT addresses of replicas, such as one DNS name for all of them. An item
 	// may be a list, or empty. Without seeds, the replica runs alone on loopback: it needs
-	// no [Replica.Init], admits no other replica, and logs a warning.
+	// no [Replica.Init], admits no other replica, and logs a warning. If it gets seeds later, it
+	// grants nothing until they show that no other replica has a cluster of its own.
 	Seeds []string
 	// Count is the number of voters, 3 or 5. The default is 3.
 	Count int

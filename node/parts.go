@@ -46,6 +46,7 @@ func (n *Node) newMembership() (*membership.Membership, error) {
 		LargestTTL:       n.cfg.LargestTTL,
 		ElectionTimeout:  n.cfg.ElectionTimeout,
 		Seats:            n.cfg.Keeper != nil,
+		MayGrant:         func() bool { return n.cfg.Keeper == nil || n.cfg.Keeper.MayGrant() },
 		Arbiter:          arbiter,
 		Addrs:            n.cfg.addrs,
 		Log:              n.log,

@@ -24,6 +24,7 @@ var initVerb = verb{
 Run init once: against any replica with --seeds, or against any node in --peers
 when all of those nodes are running.
 If the cluster already exists, init changes nothing and exits with code 0.
+It fails if the seeds lead to two clusters.
 
 Never run init automatically at startup: nodes that start without their volumes
 would form a second cluster. After the loss of all data, first stop all holders

@@ -22,6 +22,8 @@ type Keeper interface {
 	// some cluster may be. Neither blocks.
 	Referral() *wire.Referral
 	Nodes() []string
+	// MayGrant is false while a restarted node must only respond with its status. Once it is true, it stays so.
+	MayGrant() bool
 
 	Seats() *Seats
 	Ready() error

@@ -26,6 +26,7 @@ type advisor struct {
 	view  *view.View
 	peers *surveyor
 	store *recordStore
+	local *localNode
 	conn  *connection
 }
 
@@ -36,6 +37,11 @@ func (a *advisor) noLeader() string {
 	found := a.peers.lastSurvey()
 	if known.Operating {
 		return fmt.Sprintf("the replica at %s is running an init or a recovery", addr)
+	}
+	if a.local.unconfirmed.Load() { // The node's status includes this advice, so it cannot be read here.
+		if err := checkLone(a.cfg, httpapi.Status{ClusterID: known.ClusterID, Addr: addr}, found); err != nil {
+			return outcome.Reason(err)
+		}
 	}
 	led := func(s httpapi.Status) bool { return followsLeader(s) && s.ClusterID == known.ClusterID }
 	if time.Since(known.LedAt) < staleAfter || slices.ContainsFunc(found.replicas, led) {

@@ -59,6 +59,8 @@ func (l *discoveryLoop) step(ctx context.Context) {
 	voters := known.Voters()
 	spare := l.local.state() == outside || l.life.err() != nil
 	switch {
+	case l.local.unconfirmed.Load():
+		l.local.confirm(ctx, l.peers.survey(ctx, everyone))
 	case !connected && !spare:
 		l.peers.survey(ctx, everyone)
 	case !connected || len(voters) == 0 || spare && b.hasNamesake(l.local.id(), l.cfg.Node.Advertise):

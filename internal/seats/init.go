@@ -72,6 +72,10 @@ func (r *recoverer) tryInit(ctx context.Context) (result httpapi.InitResponse, e
 }
 
 func (r *recoverer) create(ctx context.Context, found survey) (result httpapi.InitResponse, err error) {
+	if clusters := found.clusters(r.local.status(), r.cfg.Node.AbandonedRestore); len(clusters) > 1 {
+		return result, refuse("found %s, so nothing was changed: %s; a replica that once ran without seeds needs an empty directory to join another cluster",
+			describeClusters(clusters), separateEnvironments)
+	}
 	all := append(slices.Clip(found.replicas), r.local.status())
 	if i := slices.IndexFunc(all, followsLeader); i >= 0 {
 		return httpapi.InitResponse{ClusterID: all[i].ClusterID}, nil

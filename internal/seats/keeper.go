@@ -106,7 +106,7 @@ func assemble(cfg Config) (k *Keeper, err error) {
 		route.PoolOf(k.conn.client).RequirePermits(k.store.permits)
 	}
 	k.recovery = &recoverer{cfg: k.cfg, log: k.log, life: k.life, view: k.view, peers: k.peers, store: k.store, local: k.local}
-	k.advisor = &advisor{cfg: k.cfg, view: k.view, peers: k.peers, store: k.store, conn: k.conn}
+	k.advisor = &advisor{cfg: k.cfg, view: k.view, peers: k.peers, store: k.store, local: k.local, conn: k.conn}
 	k.address = &addressLoop{cfg: k.cfg, log: k.log, life: k.life, conn: k.conn}
 	k.surplus = &surplusLoop{cfg: k.cfg, local: k.local, conn: k.conn}
 	return k, nil
@@ -225,7 +225,7 @@ func (k *Keeper) involved() bool {
 	if connected && !k.conn.vacated.Load() {
 		return true
 	}
-	return k.life.err() == nil && (k.local.node().Status().ClusterID != "" || connected && k.local.mayBeListed.Load())
+	return k.life.err() == nil && k.MayGrant() && (k.local.node().Status().ClusterID != "" || connected && k.local.mayBeListed.Load())
 }
 
 // othersRun reports whether another replica may still need the cluster.

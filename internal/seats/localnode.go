@@ -36,6 +36,7 @@ type localNode struct {
 	currentState  atomic.Int32
 	currentStatus atomic.Pointer[func() httpapi.Status]
 	mayBeListed   atomic.Bool // the cluster may list the node, although the node is empty
+	unconfirmed   atomic.Bool // the node must not grant; see alone.go
 }
 
 // node returns nil until resume has opened the first node.
@@ -64,6 +65,7 @@ func (n *localNode) resume(ctx context.Context) (err error) {
 	n.view.Resume(n.saved)
 	if HasNode(n.cfg.Node.Dir) {
 		n.mayBeListed.Store(true)
+		n.unconfirmed.Store(n.saved.ClusterID == "") // until the open node shows its members
 		n.store.followBriefly(ctx)
 		n.peers.survey(ctx, everyone)
 	}
@@ -95,9 +97,12 @@ func (n *localNode) open(ctx context.Context) error {
 		return err
 	}
 	own := n.status()
+	if !isLone(own) {
+		n.unconfirmed.Store(false)
+	}
 	err = n.checkSuperseded(own.ClusterID)
 	if err == nil && n.node() == nil { // the replica is starting, and the node has had no time for an election
-		err = n.peers.checkRival(cmp.Or(own.ClusterID, n.view.Lineage().ClusterID), own.Predecessors)
+		err = n.checkStart(own)
 		err = cmp.Or(err, checkOutdated(own, n.peers.lastSurvey()))
 	}
 	if err != nil {
@@ -171,6 +176,9 @@ func (n *localNode) adopt(own httpapi.Status) {
 // saveLineage stores the lineage, so that a restarted spare refuses an init and can start a recovery.
 // After a failure, the next call tries again. The caller has the turn.
 func (n *localNode) saveLineage() {
+	if n.unconfirmed.Load() {
+		return
+	}
 	l := n.view.Lineage()
 	const unsavedEpochs = 1 << 16 // well within a recovery's margin
 	if l.ClusterID == n.saved.ClusterID && l.LargestTTLMillis == n.saved.LargestTTLMillis && l.HighestEpoch < n.saved.HighestEpoch+unsavedEpochs {

@@ -20,6 +20,9 @@ func (k *Keeper) Attach(status func() httpapi.Status) { k.local.currentStatus.St
 // Referral implements [httpapi.Keeper].
 func (k *Keeper) Referral() *wire.Referral { return k.conn.publicReferral() }
 
+// MayGrant implements [httpapi.Keeper].
+func (k *Keeper) MayGrant() bool { return !k.local.unconfirmed.Load() }
+
 // Nodes implements [httpapi.Keeper]. During a recovery, any seed may start a rival cluster.
 func (k *Keeper) Nodes() []string {
 	known := k.view.Snapshot()

@@ -41,6 +41,7 @@ type survey struct {
 	late         []httpapi.Status // the recent status of replicas that have now exceeded a timeout
 	clocks       clocks
 	seeds        []string // resolved
+	own          []string // the addresses that lead to this replica
 	lookupErr    error
 }
 
@@ -99,7 +100,7 @@ func (p *surveyor) surveyWithin(ctx context.Context, sample int, timeout time.Du
 	if p.undecided() && len(p.candidates(p.lastSurvey())) > 1 { // a sample without either cluster would advise an init
 		sample = everyone
 	}
-	found := survey{unidentified: make(map[string]error), clocks: make(clocks)}
+	found := survey{unidentified: make(map[string]error), clocks: make(clocks), own: []string{p.cfg.Node.Advertise}}
 	var mu sync.Mutex
 	var asking sync.WaitGroup
 	asked := map[string]bool{p.cfg.Node.Advertise: true}
@@ -119,7 +120,9 @@ func (p *surveyor) surveyWithin(ctx context.Context, sample int, timeout time.Du
 					found.late = append(found.late, recent)
 				}
 				switch {
-				case isAbsent(err) || err == errOtherStore || s.Addr == p.cfg.Node.Advertise:
+				case isAbsent(err) || err == errOtherStore:
+				case s.Addr == p.cfg.Node.Advertise:
+					found.own = append(found.own, addr)
 				case err != nil:
 					found.unidentified[addr] = err
 				case s.Seats == nil:

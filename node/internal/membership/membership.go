@@ -41,6 +41,8 @@ type Config struct {
 	ElectionTimeout  time.Duration
 	// Seats is true if a keeper has the node admitted.
 	Seats bool
+	// MayGrant is false while the keeper keeps a restarted node from taking part in Raft.
+	MayGrant func() bool
 	// Arbiter is nil unless a store's record, and no peer, says which cluster has superseded which.
 	Arbiter httpapi.Arbiter
 	// Addrs returns the addresses that the configuration or the keeper names.

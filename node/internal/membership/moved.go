@@ -168,6 +168,9 @@ func (m *Membership) checkOriginalStopped(peer wire.Hello) error {
 // reachable peer shows that it must not run.
 func (m *Membership) survey() {
 	m.meet(pace.CallTimeout(m.cfg.ElectionTimeout))
+	for m.life.Running() && !m.cfg.MayGrant() {
+		m.life.Pause(bootstrapPoll)
+	}
 	if m.life.Running() {
 		close(m.cleared)
 	}
