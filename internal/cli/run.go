@@ -26,6 +26,12 @@ command was signalled because the lease was lost or not renewed in time; the
 message then has the command's own code. If the command uses 1 to 5 itself,
 --exit-offset 90 gives 91 (failed), 93 (held), 94 (lost) and 95 (unavailable).
 
+Scheduled jobs: with --at-least, 'tenure run' keeps running and holds the key for
+that time, even if the command has failed. A host whose cron starts later then
+exits with 3. Choose more than the hosts' clocks differ and less than the job's
+period. Omit --wait, with which each host runs the job in turn. SIGINT, SIGTERM,
+SIGHUP and SIGQUIT cancel the remaining time, and the exit code stays the command's.
+
 Fencing: the fence is TTL minus margin after the last successful renewal was sent.
 
   - 250 ms before the fence (at most a tenth of TTL minus margin), the command and
@@ -55,6 +61,7 @@ Limits, which are why the command's store should check the epoch:
 
   tenure run tenant-1 --ttl 30s --wait 10m -- ./server --port 8080
   tenure run job-1042 --one-off -- ./job
+  tenure run nightly --at-least 5m -- ./nightly.sh
 
 To keep a shell script from running twice, start it with:
 
@@ -66,15 +73,16 @@ To keep a shell script from running twice, start it with:
 // A run is one call of 'tenure run' as it was asked for.
 type run struct {
 	*call
-	where  *place
-	key    string
-	ttl    time.Duration
-	margin time.Duration
-	wait   time.Duration
-	forget bool
-	oneOff bool
-	path   string // of the command
-	argv   []string
+	where   *place
+	key     string
+	ttl     time.Duration
+	margin  time.Duration
+	wait    time.Duration
+	atLeast time.Duration
+	forget  bool
+	oneOff  bool
+	path    string // of the command
+	argv    []string
 }
 
 func prepareRun(c *call) action {
@@ -82,6 +90,7 @@ func prepareRun(c *call) action {
 	margin := c.duration("margin", "stop the command this long before the lease expires (default a tenth of the TTL)", -1,
 		func(time.Duration) error { return nil })
 	wait := c.wait()
+	atLeast := c.duration("at-least", "hold the key for this long after the acquire, even if the command exits sooner", 0, checkAtLeast)
 	forget := c.toggle("forget", "if the command exits with 0, declare the key's data dead; see 'tenure help release'")
 	oneOff := c.oneOff()
 	offset := c.count("exit-offset", "add this to the exit codes 1 to 5 that are not the command's own (default 0)", 0, 0, mostOffset)
@@ -102,12 +111,19 @@ func prepareRun(c *call) action {
 		if err != nil {
 			return notFound(err)
 		}
-		r := run{call: c, where: where, key: key.value, ttl: *ttl, margin: *margin, wait: *wait, forget: *forget, oneOff: *oneOff, path: path, argv: argv}
+		r := run{call: c, where: where, key: key.value, ttl: *ttl, margin: *margin, wait: *wait, atLeast: *atLeast, forget: *forget, oneOff: *oneOff, path: path, argv: argv}
 		if err := r.do(ctx); err != nil {
 			return &offsetError{err, *offset}
 		}
 		return nil
 	}
+}
+
+func checkAtLeast(d time.Duration) error {
+	if d < 0 {
+		return invalid("at-least", d.String(), "0s or more")
+	}
+	return nil
 }
 
 // mostOffset keeps the codes below those that shells give to commands which

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"example.com/tenure"
+	"example.com/tenure/client"
 	"example.com/tenure/holder"
 	"example.com/tenure/internal/supervise"
 )
@@ -39,6 +40,8 @@ func runSupervisor(args []string, env []string) error {
 	return fmt.Errorf("tenure run was killed, and its key expires after its TTL: %w", err)
 }
 
+var stopSignals = []os.Signal{unix.SIGINT, unix.SIGTERM, unix.SIGHUP, unix.SIGQUIT}
+
 // do acquires the key, has the command run, and releases the key.
 func (r *run) do(ctx context.Context) error {
 	files, err := r.files()
@@ -48,13 +51,13 @@ func (r *run) do(ctx context.Context) error {
 	// Whoever read what this process says may be gone. That is no reason to die
 	// of SIGPIPE, and the command with it.
 	catch(make(chan os.Signal, 1), unix.SIGPIPE)
-	log := r.logger(hclog.Warn, false)
+	log := r.logger(hclog.Info, false) // the level at which a standby reports the key's owner
 	client, err := r.where.dial()
 	if err != nil {
 		return err
 	}
 	defer func() { _ = client.Close() }() // the answers are in
-	queued := &queuedStore{Store: client}
+	queued := &queuedStore{Client: client}
 	h, err := holder.New(holder.Config{Store: queued, Replica: replica(), TTL: r.ttl, Margin: cmp.Or(r.margin, holder.NoMargin), Logger: log})
 	if err != nil {
 		return err
@@ -62,24 +65,43 @@ func (r *run) do(ctx context.Context) error {
 	// One channel from here on: none comes while nobody listens, and finds the
 	// key held and the process gone.
 	signals := make(chan os.Signal, 16)
-	catch(signals, unix.SIGINT, unix.SIGTERM, unix.SIGHUP, unix.SIGQUIT)
+	catch(signals, stopSignals...)
 	defer signal.Stop(signals)
+	stopped := make(chan os.Signal, 1) // keeps a copy of a signal that the command gets
+	catch(stopped, stopSignals...)
+	defer signal.Stop(stopped)
 	lease, err := r.acquire(ctx, h, queued, signals)
 	if err != nil {
 		return errors.Join(err, r.close(h))
 	}
 	w := &watch{run: r, lease: lease, files: files, gone: true}
+	earliestRelease := time.Now().Add(r.atLeast)
 	err = w.command(signals)
 	if !w.gone {
 		// Something of the command may still be running. Nobody else may have
 		// the key before the TTL has passed, so nothing is released.
 		return err
 	}
+	interrupted := exitCode(err) == exitSignal+int(unix.SIGINT) // a terminal sends Ctrl-C only to the command
+	if left := time.Until(earliestRelease); left > 0 && w.pid != 0 && !interrupted {
+		r.hold(lease, left, stopped)
+	}
+	signal.Stop(stopped)
 	r.end(lease, err == nil)
 	if closing := r.close(h); closing != nil {
 		r.out.note("%s: the release was not confirmed; the key is free after its TTL at the latest: %v", r.key, closing)
 	}
 	return err
+}
+
+// hold keeps the key for the rest of --at-least.
+func (r *run) hold(lease *holder.Lease, left time.Duration, stopped <-chan os.Signal) {
+	select {
+	case <-time.After(left):
+	case <-stopped:
+	case <-lease.Done():
+		r.out.note("%s: the lease was lost before --at-least had passed, so another host may repeat the command", r.key)
+	}
 }
 
 // files returns what the command inherits as its standard streams.
@@ -126,6 +148,9 @@ func (r *run) acquire(ctx context.Context, h *holder.Holder, queued *queuedStore
 	var options []holder.Option
 	if r.oneOff {
 		options = append(options, holder.OneOff)
+	}
+	if r.atLeast > 0 {
+		options = append(options, holder.Presence) // nothing checks the gate after the command has exited
 	}
 	lease, err := take(ctx, r.key, options...)
 	cancel()
@@ -175,7 +200,7 @@ func catch(caught chan<- os.Signal, sigs ...os.Signal) {
 // holder's own wait ends with its context, so that an answer which is a moment
 // late can't be told from none.
 type queuedStore struct {
-	tenure.Store
+	*client.Client
 	until time.Time
 	leave func() // ends the holder's acquire
 }
@@ -187,7 +212,7 @@ func (l *queuedStore) Acquire(ctx context.Context, req tenure.AcquireRequest) []
 		left := max(0, time.Until(l.until)).Truncate(time.Millisecond)
 		req.Asks[i].Wait = min(ask.Wait, left)
 	}
-	results := l.Store.Acquire(ctx, req)
+	results := l.Client.Acquire(ctx, req)
 	for _, r := range results {
 		// The wait was cut to whole milliseconds.
 		if errors.Is(r.Err, tenure.ErrHeld) && l.leave != nil && time.Until(l.until) <= time.Millisecond {
