@@ -117,6 +117,10 @@ const (
 	Unrecorded
 )
 
+// brief marks an acquire that expects its turn soon, unlike a standby. A long wait in the queue is
+// then a warning. Package lock has the same constant.
+const brief Option = 1 << 7
+
 func all(options []Option) (set Option) {
 	for _, o := range options {
 		set |= o
@@ -136,14 +140,24 @@ type acquisition struct {
 	epoch    uint64         // of a tenure that is there but no lease yet, or 0
 	held     error          // the last answer, if it was that somebody else has the key
 	permit   *permit.Permit // under which the last request was sent, if the key was known to need one
+	refusal  error          // the response to the request of asksFirst
+	call     *wait
 	attempts attempts
 	result   *Acquired
 }
 
 func (a *acquisition) settled() bool { return a.result.Lease != nil || a.result.Err != nil }
 
+// asksFirst reports whether to ask once without queueing. The response at the end of a wait can
+// miss the deadline, and the caller must still learn that the key was held.
+func (a *acquisition) asksFirst(ctx context.Context) bool {
+	_, limited := ctx.Deadline()
+	return limited && a.wait && a.options&brief != 0 && a.refusal == nil
+}
+
 // acquire asks for the keys, for each as the given acquisition says.
 func (h *Holder) acquire(ctx context.Context, keys []string, as acquisition) []Acquired {
+	as.call = &wait{since: h.clock.Now(), queues: as.wait}
 	results := make([]Acquired, len(keys))
 	acquisitions := make([]*acquisition, 0, len(keys))
 	for i, key := range keys {
@@ -168,7 +182,12 @@ func (h *Holder) acquire(ctx context.Context, keys []string, as acquisition) []A
 		return results
 	}
 	defer leave()
-	h.pursue(ctx, acquisitions)
+	if len(acquisitions) > 0 {
+		as.call.subject = subject{key: acquisitions[0].key, brief: as.options&brief != 0}
+		endWait := h.beginWait(as.call)
+		defer endWait()
+		h.pursue(ctx, acquisitions)
+	}
 	return results
 }
 
@@ -188,12 +207,20 @@ func (h *Holder) pursue(ctx context.Context, acquisitions []*acquisition) {
 			h.giveUp(ctx, acquisitions)
 			return
 		}
+		first := acquisitions[0] // a call that queues has only one key
+		asksFirst := first.asksFirst(ctx)
 		h.askAll(ctx, h.claim(acquisitions), n)
 		acquisitions = slices.DeleteFunc(acquisitions, (*acquisition).settled)
 		if len(acquisitions) == 0 {
 			return
 		}
-		h.sleep(ctx, h.cadence.backoff(n+1))
+		switch deadline, limited := ctx.Deadline(); {
+		case asksFirst && first.refusal != nil: // it queues immediately
+		case first.held != nil && limited && time.Until(deadline) < 2*parting:
+			<-ctx.Done() // the deadline could interrupt another attempt, whose outcome would be unknown
+		default:
+			h.sleep(ctx, h.cadence.backoff(n+1))
+		}
 	}
 }
 
@@ -203,8 +230,17 @@ func (h *Holder) giveUp(ctx context.Context, acquisitions []*acquisition) {
 			h.fail(a, fmt.Errorf("%w; waited until the context ended: %w", a.held, ctx.Err()))
 			continue
 		}
-		h.fail(a, a.attempts.end(ctx, a.key, ""))
+		h.fail(a, a.unavailable(ctx, ""))
 	}
+}
+
+// unavailable is [attempts.end], but the timeout of a wait for a held key also matches [tenure.ErrHeld].
+func (a *acquisition) unavailable(ctx context.Context, reason string) error {
+	err := a.attempts.end(ctx, a.key, reason)
+	if a.refusal != nil && errors.Is(err, context.DeadlineExceeded) {
+		err.Err = fmt.Errorf("%w; when the wait began: %w", err.Err, a.refusal)
+	}
+	return err
 }
 
 // askAll makes the nth attempt at all acquisitions, in batches.
@@ -241,7 +277,7 @@ func (h *Holder) ask(ctx context.Context, acquisitions []*acquisition, n int) {
 	for i, a := range acquisitions {
 		a.permit = current
 		req.Asks[i] = tenure.Ask{Key: a.key, RequestID: a.id, TTL: h.cadence.ttl, OneOff: a.options&OneOff != 0, Unrecorded: a.options&Unrecorded != 0}
-		if a.wait {
+		if a.wait && !a.asksFirst(ctx) {
 			req.Asks[i].Wait = waitFor(ctx)
 			longest = max(longest, req.Asks[i].Wait)
 		}
@@ -279,6 +315,8 @@ func (h *Holder) answer(ctx context.Context, a *acquisition, result tenure.Resul
 			return
 		}
 		h.fail(a, err)
+	case errors.Is(err, tenure.ErrHeld) && a.asksFirst(ctx):
+		a.refusal = err
 	case errors.Is(err, tenure.ErrHeld) && a.wait:
 		a.held = err
 	case errors.Is(err, tenure.ErrHeld) && a.attempts.unknown:
@@ -293,6 +331,7 @@ func (h *Holder) answer(ctx context.Context, a *acquisition, result tenure.Resul
 // retry leaves an acquisition open for another attempt, unless the store has stopped.
 func (h *Holder) retry(ctx context.Context, a *acquisition, err error) {
 	a.attempts.add(err)
+	a.call.failure.Store(&failure{err, h.clock.Now()})
 	if errors.Is(err, tenure.ErrStopped) {
 		h.fail(a, a.attempts.end(ctx, a.key, "given up"))
 	}
@@ -497,7 +536,7 @@ func (h *Holder) confirm(ctx context.Context, a *acquisition, g tenure.Grant) {
 		}
 		if errors.Is(result.Err, tenure.ErrStopped) || !h.sleep(ctx, h.cadence.backoff(n+1)) {
 			a.attempts.unknown = true // the acquire was granted, and its release is still to come
-			h.fail(a, a.attempts.end(ctx, a.key, "given up"))
+			h.fail(a, a.unavailable(ctx, "given up"))
 			return
 		}
 	}

@@ -56,7 +56,9 @@ type Config struct {
 	Clock tenure.Clock
 
 	// Logger hears of lost, expired and resumed leases and of a store that
-	// doesn't answer. nil is silence.
+	// doesn't answer. It also gets the key and the reason of each long acquire.
+	// If it is nil, warnings about long acquires go to standard error, and nothing
+	// else is logged. hclog.NewNullLogger silences those warnings too.
 	Logger hclog.Logger
 
 	// DisableLifeline lets leases and locks expire when so many goroutines compute

@@ -11,6 +11,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
+
 	"example.com/tenure"
 	"example.com/tenure/internal/congestion"
 	"example.com/tenure/internal/logqueue"
@@ -57,6 +59,7 @@ type Holder struct {
 	calls     int          // renewals on their way, in batches
 	troubled  bool         // the newest renewal got no answer
 	warnings  warningLimit // about single leases
+	waits     waits
 	figures   figures
 
 	starvation starvation
@@ -72,6 +75,7 @@ func New(cfg Config) (*Holder, error) {
 }
 
 func start(cfg Config, dialer dialer) (*Holder, error) {
+	hasLogger := cfg.Logger != nil
 	cfg, err := cfg.validate()
 	if err != nil {
 		return nil, err
@@ -89,6 +93,10 @@ func start(cfg Config, dialer dialer) (*Holder, error) {
 		returns:   returns{pending: make(map[string][]tenure.Ending)},
 		doubtful:  make(map[string]uint64),
 		collected: make(map[tenure.Ending]bool),
+	}
+	h.waits.log = h.log
+	if !hasLogger {
+		h.waits.log = logqueue.New(hclog.New(&hclog.LoggerOptions{Name: "tenure", Level: hclog.Warn}))
 	}
 	if err := owners.Begin(h.owner, cfg.Margin); err != nil {
 		h.log.Warn("cannot record the owner; after a crash its leases must expire", "owner", h.owner, "error", err)
@@ -217,7 +225,7 @@ func (h *Holder) finishClose(ctx context.Context, leases []*Lease) error {
 	endings := h.endings(leases)
 	unreleased, err := h.releaseAll(ctx, endings)
 	h.await(ctx, &h.releases)
-	defer h.log.Flush(grace)
+	defer h.waits.log.Flush(grace) // it is h.log, unless that discards everything
 
 	h.mu.Lock()
 	for _, l := range leases {

@@ -62,6 +62,7 @@ func (h *Holder) tick() time.Duration {
 	h.watchScheduler(now) // first, because the goroutine that starts last runs first
 	h.sendRenewals(now)
 	h.sendReturns(now)
+	h.checkWaits(now)
 	if now >= h.warnings.until {
 		h.warnings.summarize(h.log)
 	}
@@ -81,6 +82,9 @@ func (h *Holder) untilNext(now time.Duration) time.Duration {
 	}
 	if at, ok := h.returns.next(); ok {
 		wait = min(wait, at-now)
+	}
+	if h.waits.checkAt != 0 {
+		wait = min(wait, h.waits.checkAt-now)
 	}
 	watches := len(h.leases) > 0 || h.warnings.pending() || h.unloggedClosings() > 0
 	untilLookout := h.instants.truncate(now+lookout, lookout) - now

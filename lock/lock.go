@@ -49,7 +49,23 @@ func New(h *holder.Holder) *Locks { return &Locks{h, lockuse.Of(h)} }
 // An Option changes how a key is locked.
 type Option func(*options)
 
-type options struct{ atLeast time.Duration }
+type options struct {
+	atLeast time.Duration
+	wait    *time.Duration // nil for no limit
+}
+
+// WaitAtMost limits how long Lock and TryLock wait for the key and for the cluster. Unlike a
+// deadline of the context, it does not limit the work under the lock. After a timeout, the error
+// matches [context.DeadlineExceeded], and also [tenure.ErrHeld] if the key was held.
+//
+// If d is zero or negative, the call does not queue, and waits up to 1 s for the cluster's response.
+func WaitAtMost(d time.Duration) Option { return func(o *options) { o.wait = &d } }
+
+// responseTime is the limit of a call that has no time to queue.
+const responseTime = time.Second
+
+// brief makes the holder warn of a long wait in the queue. Package holder has the same constant.
+const brief holder.Option = 1 << 7
 
 // AtLeast keeps the key locked for at least d, even against this process and after an
 // earlier unlock. Use it for a job that several processes start on a schedule, so that a
@@ -57,7 +73,11 @@ type options struct{ atLeast time.Duration }
 func AtLeast(d time.Duration) Option { return func(o *options) { o.atLeast = d } }
 
 // Lock locks the key. It waits in the key's queue, which callers in all processes share,
-// until ctx is cancelled. The error is that of [holder.Holder.AcquireWait].
+// until ctx is cancelled. The error is that of [holder.Holder.AcquireWait]. The holder logs
+// a long wait as a warning, so use [Locks.Campaign] for a standby.
+//
+// Locks are not reentrant. If ctx comes from a lock of the same key and would be cancelled at its
+// unlock, Lock returns a [*tenure.InvalidError] immediately.
 //
 // The returned context derives from ctx. It is also cancelled on unlock, and when the
 // lock is lost, as when the cluster is unreachable for a TTL. [context.Cause] returns the
@@ -68,18 +88,19 @@ func AtLeast(d time.Duration) Option { return func(o *options) { o.atLeast = d }
 //
 // With an error, Lock returns ctx itself and an unlock that does nothing.
 func (l *Locks) Lock(ctx context.Context, key string, options ...Option) (locked context.Context, unlock func(), err error) {
-	return l.lock(ctx, l.holder.AcquireWait, key, options)
+	return l.lock(ctx, l.queue, key, brief, options)
 }
 
-// TryLock is like [Locks.Lock], but does not wait. If the key is held or has waiters,
-// the error is a [*tenure.HeldError].
+// TryLock is like [Locks.Lock], but does not queue. If the key is held or has waiters,
+// the error is a [*tenure.HeldError]. While the cluster is unavailable, TryLock waits for it
+// until ctx is cancelled. Use [WaitAtMost] to limit that wait.
 func (l *Locks) TryLock(ctx context.Context, key string, options ...Option) (locked context.Context, unlock func(), err error) {
-	return l.lock(ctx, l.holder.Acquire, key, options)
+	return l.lock(ctx, l.holder.Acquire, key, brief, options)
 }
 
 type acquire func(ctx context.Context, key string, options ...holder.Option) (*holder.Lease, error)
 
-func (l *Locks) lock(ctx context.Context, acquire acquire, key string, with []Option) (context.Context, func(), error) {
+func (l *Locks) lock(ctx context.Context, acquire acquire, key string, kind holder.Option, with []Option) (context.Context, func(), error) {
 	var o options
 	for _, option := range with {
 		option(&o)
@@ -87,7 +108,18 @@ func (l *Locks) lock(ctx context.Context, acquire acquire, key string, with []Op
 	if l.use.Stopping() { // holding the key even briefly would make another replica skip its job
 		return ctx, func() {}, shuttingDown(key)
 	}
-	lease, err := acquire(ctx, key, holder.OneOff, holder.Presence)
+	waiting := ctx
+	if o.wait != nil {
+		limit := *o.wait
+		if limit <= 0 {
+			acquire = l.holder.Acquire
+			limit = responseTime
+		}
+		var stop context.CancelFunc
+		waiting, stop = context.WithTimeout(ctx, limit)
+		defer stop()
+	}
+	lease, err := acquire(waiting, key, holder.OneOff, holder.Presence, kind)
 	if err != nil {
 		return ctx, func() {}, err
 	}
@@ -100,7 +132,7 @@ func (l *Locks) lock(ctx context.Context, acquire acquire, key string, with []Op
 		release(lease)
 		return ctx, func() {}, shuttingDown(key)
 	}
-	this := &holding{lease: lease, end: cancel, outer: holdingOf(ctx)}
+	this := &holding{lease: lease, end: cancel, done: locked.Done(), outer: holdingOf(ctx)}
 	locked = context.WithValue(locked, lockKey{}, this)
 	stop := context.AfterFunc(held, func() {
 		defer endUse()
@@ -137,6 +169,7 @@ type lockKey struct{}
 type holding struct {
 	lease    *holder.Lease
 	end      context.CancelCauseFunc // ends that context
+	done     <-chan struct{}         // of that context
 	outer    *holding                // the previous lock of that context, or nil
 	unlocked atomic.Bool
 }
@@ -180,7 +213,7 @@ const quotaRetry = time.Second
 // It retries while the cluster is at its key quota.
 func (l *Locks) Campaign(ctx context.Context, key string, lead func(ctx context.Context) error) error {
 	for {
-		leading, resign, err := l.Lock(lockuse.WithLeadership(ctx), key)
+		leading, resign, err := l.lock(lockuse.WithLeadership(ctx), l.queue, key, 0, nil)
 		if errors.Is(err, tenure.ErrLost) {
 			continue // the grant came too late to be of use
 		}

@@ -3,6 +3,8 @@ package lock_test
 import (
 	"context"
 	"errors"
+	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -110,5 +112,67 @@ func TestErrorLeavesUsableValues(t *testing.T) {
 				t.Error(err)
 			}
 		}
+	})
+}
+
+// A wrapper is a framework's context, and a detached is one from before context.WithoutCancel.
+type (
+	wrapper  struct{ context.Context }
+	detached struct{ context.Context }
+)
+
+func (detached) Done() <-chan struct{} { return nil }
+func (detached) Err() error            { return nil }
+
+func TestLocksAreNotReentrant(t *testing.T) {
+	inBubble(t, func(t *testing.T, store *holdertest.Store, process func() *lock.Locks) {
+		h := newHolder(t, store, nil)
+		ctx, _ := mustLock(t.Context(), t, lock.New(h), "k")
+		inner, _ := mustLock(ctx, t, process(), "inner")
+		limited, cancel := context.WithTimeout(wrapper{inner}, time.Hour)
+		defer cancel()
+		lease, _ := h.Lookup("k")
+		start := time.Now()
+		err := lease.Do(limited, func(work context.Context) error {
+			for i, ctx := range []context.Context{ctx, inner, limited, work} {
+				for _, locks := range []*lock.Locks{lock.New(h), process()} {
+					_, _, err := locks.Lock(ctx, "k", lock.WaitAtMost(time.Minute))
+					if !errors.Is(err, tenure.ErrInvalid) || !strings.Contains(err.Error(), "not reentrant") {
+						t.Errorf("context %d: %v", i, err)
+					}
+				}
+			}
+			return process().Campaign(work, "k", nil)
+		})
+		if !errors.Is(err, tenure.ErrInvalid) || time.Since(start) != 0 {
+			t.Errorf("Campaign returned %v after %v", err, time.Since(start))
+		}
+		otherCluster := holdertest.NewStore(nil)
+		mustLock(ctx, t, lock.New(newHolder(t, otherCluster, nil)), "k")
+	})
+}
+
+func TestDetachedContextQueues(t *testing.T) {
+	inBubble(t, func(t *testing.T, _ *holdertest.Store, process func() *lock.Locks) {
+		locks := process()
+		ctx, unlock := mustLock(t.Context(), t, locks, "k")
+		cancellable, cancel := context.WithCancel(context.WithoutCancel(ctx))
+		defer cancel()
+		limited, stop := context.WithTimeout(detached{ctx}, time.Hour)
+		defer stop()
+		inner, _ := mustLock(cancellable, t, locks, "inner")
+		var waiters sync.WaitGroup
+		for i, ctx := range []context.Context{context.WithoutCancel(ctx), detached{ctx}, cancellable, limited, inner} {
+			waiters.Go(func() {
+				_, unlock, err := locks.Lock(ctx, "k")
+				defer unlock()
+				if err != nil {
+					t.Errorf("context %d: %v", i, err)
+				}
+			})
+		}
+		time.Sleep(time.Second)
+		unlock()
+		waiters.Wait()
 	})
 }
