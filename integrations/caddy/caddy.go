@@ -3,11 +3,10 @@
 package caddy
 
 import (
-	"context"
 	"encoding/json"
 	"errors"
 	"os"
-	"time"
+	"sync/atomic"
 
 	"github.com/caddyserver/caddy/v2"
 	"github.com/caddyserver/caddy/v2/caddyconfig"
@@ -17,7 +16,7 @@ import (
 	"example.com/tenure/client"
 	"example.com/tenure/holder"
 	tenurecertmagic "example.com/tenure/integrations/certmagic"
-	"example.com/tenure/lock"
+	"example.com/tenure/slogadapter"
 )
 
 func init() { caddy.RegisterModule(Storage{}) }
@@ -31,10 +30,12 @@ type Storage struct {
 	// TLS is required if the nodes use TLS.
 	TLS *TLS `json:"tls,omitempty"`
 
-	cluster *client.Client
-	holder  *holder.Holder
-	storage certmagic.Storage
+	storage *lockingStorage
+	loaded  bool // from a successful Provision until Cleanup
 }
+
+// loadedModules counts the values of Storage that are loaded.
+var loadedModules atomic.Int64
 
 var (
 	_ caddy.Provisioner      = (*Storage)(nil)
@@ -67,35 +68,39 @@ func (s *Storage) Provision(ctx caddy.Context) error {
 			return err
 		}
 	}
-	if s.cluster, err = client.Dial(config); err != nil {
-		return err
-	}
 	host, err := os.Hostname()
 	if err != nil {
 		host = "caddy"
 	}
-	if s.holder, err = holder.New(holder.Config{Store: s.cluster, Replica: host}); err != nil {
+	s.storage = &lockingStorage{
+		Storage: tenurecertmagic.New(inner, nil),
+		client:  config,
+		holder:  holder.Config{Replica: host, Logger: slogadapter.New(ctx.Slogger())},
+	}
+	if _, err := s.storage.use(); err != nil {
 		return err
 	}
-	s.storage = tenurecertmagic.New(inner, lock.New(s.holder))
+	s.loaded = true
+	loadedModules.Add(1)
 	return nil
 }
 
 // CertMagicStorage implements caddy.StorageConverter.
 func (s *Storage) CertMagicStorage() (certmagic.Storage, error) { return s.storage, nil }
 
-// Cleanup unlocks what is still locked.
+// Cleanup releases the remaining locks if Caddy is stopping. After a reload, each lock stays
+// held until it is unlocked.
 func (s *Storage) Cleanup() error {
-	var err error
-	if s.holder != nil {
-		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
-		defer cancel()
-		err = s.holder.Close(ctx)
+	if !s.loaded {
+		return nil
 	}
-	if s.cluster != nil {
-		err = errors.Join(err, s.cluster.Close())
+	s.loaded = false
+	s.storage.endUse()
+	others := loadedModules.Add(-1)
+	if others > 0 {
+		return nil
 	}
-	return err
+	return releaseIfStopped()
 }
 
 // UnmarshalCaddyfile reads
