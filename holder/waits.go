@@ -187,7 +187,7 @@ type reader interface {
 
 // probe returns the key's record, or the reason why the store does not respond.
 func (h *Holder) probe(key string) (tenure.Record, error) {
-	ctx, cancel := h.attempt(h.life, probeTimeout)
+	ctx, cancel := context.WithTimeout(h.life, probeTimeout)
 	defer cancel()
 	if store, ok := h.store.(reader); ok {
 		view, err := store.Get(ctx, key)
