@@ -132,6 +132,9 @@ func TestLostAnswerOfAnAcquire(t *testing.T) {
 	inBubble(t, func(t *testing.T, b *bubble) {
 		tries := 0
 		b.store.put(func(ctx context.Context, r request, send func() []tenure.Result) []tenure.Result {
+			if r.op != acquire {
+				return send()
+			}
 			if tries++; tries > 3 {
 				return send()
 			}
