@@ -83,8 +83,9 @@ func (h *Holder) untilNext(now time.Duration) time.Duration {
 	if at, ok := h.returns.next(); ok {
 		wait = min(wait, at-now)
 	}
-	if h.waits.checkAt != 0 {
-		wait = min(wait, h.waits.checkAt-now)
+	untilCheck := max(h.waits.checkAt-now, nap)
+	if h.waits.checkAt != 0 && untilCheck+nap <= wait { // as for the lookout below
+		wait = untilCheck
 	}
 	watches := len(h.leases) > 0 || h.warnings.pending() || h.unloggedClosings() > 0
 	untilLookout := h.instants.truncate(now+lookout, lookout) - now

@@ -311,3 +311,19 @@ func TestCollectAgain(t *testing.T) {
 		}
 	})
 }
+
+// The check of waits comes 10 s after an acquire, and here 1 ns before a lease is due to be released.
+func TestCheckOfWaitsDelaysNoDeadline(t *testing.T) {
+	inBubble(t, func(t *testing.T, b *bubble) {
+		lease := b.acquire(key)
+		time.Sleep(time.Nanosecond)
+		if _, err := lease.Forget(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		start := time.Now()
+		<-lease.Done()
+		if took := time.Since(start); took != ttl {
+			t.Errorf("released after %v, want %v", took, ttl)
+		}
+	})
+}
