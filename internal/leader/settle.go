@@ -5,6 +5,7 @@ import (
 
 	"example.com/tenure"
 	"example.com/tenure/fsm"
+	"example.com/tenure/internal/invalid"
 	"example.com/tenure/internal/machine"
 )
 
