@@ -117,7 +117,7 @@ func TestWrongPatternShowsTheWorkersLines(t *testing.T) {
 	t.Parallel()
 	code, out, dir := runWorker(t, "echo sent a batch; sleep 600", "--work", "Sent", "--start-timeout", "3s")
 	notes, _ := os.ReadFile(filepath.Join(dir, jepsenlite.HistoryFile))
-	if code != exitUnknown || !strings.Contains(out, "| sent a batch") || strings.Contains(string(notes), "--faults") {
+	if code != exitUnknown || !strings.Contains(out, "| sent a batch") || strings.Contains(string(notes), `"`+history.Untested+`"`) {
 		t.Errorf("exit code %d:\n%s%s", code, out, notes)
 	}
 }
@@ -155,10 +155,14 @@ func TestStandbysPauseInTurnAndAPartitionCutsBothWays(t *testing.T) {
 	}
 }
 
-func TestServerRestartCanBeTurnedOff(t *testing.T) {
+func TestParallelRunsWithoutRestartsStartOneServerEach(t *testing.T) {
 	t.Parallel()
-	code, out, dir := runWorker(t, uniqueJobs, onceFlags("--no-server-restart", "--seed=1", "--server", "db=test-server {addr}")...)
-	if pids := serverProcesses(dir); code != exitValid || len(pids) != 1 {
-		t.Errorf("exit code %d, and the server's processes were %v:\n%s", code, pids, out)
+	dir := t.TempDir()
+	args := slices.Concat([]string{"run", "--out", dir}, onceFlags("--runs=2", "--jobs=2", "--keep", "--seed=1", "--ttl=300ms", "--duration=1s"),
+		[]string{"--no-server-restart", "--server", "db=test-server {addr}", "--", "sh", "-c", uniqueJobs})
+	out, err := exec.Command("jepsen-lite", args...).CombinedOutput()
+	first, second := serverProcesses(filepath.Join(dir, "seed-1")), serverProcesses(filepath.Join(dir, "seed-2"))
+	if err != nil || len(first) != 1 || len(second) != 1 || strings.Count(string(out), "each run will take about") != 1 {
+		t.Errorf("error %v, and the servers' processes were %v and %v:\n%s", err, first, second, out)
 	}
 }

@@ -112,7 +112,11 @@ func (s *soak) one(ctx context.Context, n uint64) {
 	of := s.draw(n)
 	var told bytes.Buffer
 	begun := time.Now()
-	verdict, err := apart(ctx, n, of, &told)
+	var output io.Writer = &told
+	if n == s.first {
+		output = io.MultiWriter(&told, estimateWriter{s})
+	}
+	verdict, err := apart(ctx, n, of, output)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	cutOff := err != nil && ctx.Err() != nil
@@ -124,6 +128,21 @@ func (s *soak) one(ctx context.Context, n uint64) {
 			fmt.Fprintf(s.env.stderr, "jepsen-lite: run %d: %v\n", n, err)
 		}
 	}
+}
+
+// estimateLine matches the line with which a service's run starts. The run prints it in one write.
+var estimateLine = regexp.MustCompile(`(?m)^the (run will take .*\n)`)
+
+// An estimateWriter prints only the estimate from a run's output, which the soak otherwise holds back.
+type estimateWriter struct{ soak *soak }
+
+func (w estimateWriter) Write(output []byte) (int, error) {
+	w.soak.mu.Lock()
+	defer w.soak.mu.Unlock()
+	if m := estimateLine.FindSubmatch(output); m != nil {
+		fmt.Fprintf(w.soak.env.stderr, "each %s", m[1])
+	}
+	return len(output), nil
 }
 
 // validSummary captures the lines that say what a valid run has not tested.
@@ -185,7 +204,7 @@ const (
 // apart carries out the n-th run of a soak in a process of its own, and writes
 // what that says to told. An error says why there is no verdict: a process that
 // ended with an exit code and without a report has crashed.
-func apart(ctx context.Context, n uint64, run task, told *bytes.Buffer) (check.Verdict, error) {
+func apart(ctx context.Context, n uint64, run task, told io.Writer) (check.Verdict, error) {
 	program, err := self()
 	if err != nil {
 		return "", err

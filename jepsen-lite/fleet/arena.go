@@ -310,9 +310,10 @@ func (a *Arena) Carry(ctx context.Context, p *plan.Plan, out *history.Writer, te
 	if err := a.rec.open(out, terms); err != nil {
 		return err
 	}
-	if a.fleet.alive.Err() == nil { // otherwise the run has ended before it could try the faults
-		a.noteUntested(p)
+	if isConclusion(context.Cause(a.fleet.alive)) { // the run has ended at its start, so notes about faults would mislead
+		return a.end(out)
 	}
+	a.noteUntested(p)
 	first, atStart := a.fleet.replicas, make(chan []string, 1)
 	go func() { atStart <- a.fleet.directLinks(first) }() // it takes seconds on a host with many sockets
 	err := a.untilFailure(ctx, func(ctx context.Context) error { return a.phases(ctx, p) })
@@ -327,6 +328,13 @@ func (a *Arena) Carry(ctx context.Context, p *plan.Plan, out *history.Writer, te
 	case ctx.Err() != nil:
 		return fmt.Errorf("the run was cut off: %w", context.Cause(ctx))
 	}
+	return a.end(out)
+}
+
+// end completes the history.
+func (a *Arena) end(out *history.Writer) error {
+	a.workload.close()
+	a.stopWatchingLoad()
 	a.rec.write(history.Event{Kind: history.End})
 	a.progress("checking %d operations and %d faults", out.Progress().Operations, out.Progress().Faults)
 	return a.rec.failure()

@@ -64,6 +64,7 @@ func (w *worker) describe(terms *history.Terms) {
 	terms.Done = w.done != nil
 	terms.Period = w.period
 	switch {
+	case len(w.steady) == 0: // the run has ended, and tests nothing
 	case terms.Done:
 		w.rec.untested("jobs that never run or never end, jobs shorter than %v, and rare overlaps shorter than %v", 3*pollTime, history.ShortestOverlap)
 		w.rec.untested("overlaps after a pause or a delayed grant of the lock: no lock prevents them, so the job's writes need a fencing token")
@@ -128,7 +129,7 @@ func (w *worker) study(ctx context.Context) error {
 		return w.studyJobs(ctx)
 	}
 	period, batch := time.Duration(0), 0
-	for try := 0; printed && try < 4 && (period == 0 || period > w.cfg.TTL/3); try++ { // a stall or a handover can spoil one measurement
+	for try := 0; printed && try < 4 && (period == 0 || period > w.cfg.TTL/3 || len(withBatches(history.SteadyLines)) == 0); try++ { // a stall or a handover can spoil one measurement
 		period, batch = w.measure(func() { nemesis.Sleep(ctx, w.cfg.TTL) })
 	}
 	period = cmp.Or(period, w.cfg.TTL)
