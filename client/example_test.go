@@ -6,6 +6,8 @@ import (
 	"log"
 	"net"
 
+	"github.com/hashicorp/go-hclog"
+
 	"example.com/tenure/client"
 	"example.com/tenure/holder"
 	"example.com/tenure/node"
@@ -21,7 +23,7 @@ func Example() {
 		log.Fatal(err)
 	}
 	defer c.Close()
-	h, err := holder.New(holder.Config{Store: c, Replica: "worker-1"})
+	h, err := holder.New(holder.Config{Store: c, Replica: "worker-1", Logger: hclog.Default()})
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -57,8 +57,7 @@ type Config struct {
 
 	// Logger hears of lost, expired and resumed leases and of a store that
 	// doesn't answer. It also gets the key and the reason of each long acquire.
-	// If it is nil, warnings about long acquires go to standard error, and nothing
-	// else is logged. hclog.NewNullLogger silences those warnings too.
+	// If it is nil, nothing is logged.
 	Logger hclog.Logger
 
 	// DisableLifeline lets leases and locks expire when so many goroutines compute

@@ -11,8 +11,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/hashicorp/go-hclog"
-
 	"example.com/tenure"
 	"example.com/tenure/internal/congestion"
 	"example.com/tenure/internal/logqueue"
@@ -94,10 +92,7 @@ func start(cfg Config, dialer dialer) (*Holder, error) {
 		doubtful:  make(map[string]uint64),
 		collected: make(map[tenure.Ending]bool),
 	}
-	h.waits.log = h.log
-	if !hasLogger {
-		h.waits.log = logqueue.New(hclog.New(&hclog.LoggerOptions{Name: "tenure", Level: hclog.Warn}))
-	}
+	h.waits.logged = hasLogger
 	if err := owners.Begin(h.owner, cfg.Margin); err != nil {
 		h.log.Warn("cannot record the owner; after a crash its leases must expire", "owner", h.owner, "error", err)
 	}
@@ -225,7 +220,7 @@ func (h *Holder) finishClose(ctx context.Context, leases []*Lease) error {
 	endings := h.endings(leases)
 	unreleased, err := h.releaseAll(ctx, endings)
 	h.await(ctx, &h.releases)
-	defer h.waits.log.Flush(grace) // it is h.log, unless that discards everything
+	defer h.log.Flush(grace)
 
 	h.mu.Lock()
 	for _, l := range leases {

@@ -11,7 +11,6 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"example.com/tenure"
-	"example.com/tenure/internal/logqueue"
 )
 
 const (
@@ -28,7 +27,7 @@ const (
 // waits are the running calls that acquire keys. The keeper checks them together, so that a call
 // needs no timer or goroutine. They are guarded by the holder's lock.
 type waits struct {
-	log      *logqueue.Logger
+	logged   bool          // without a logger, nothing needs the requests of a check
 	calls    list.List     // of *wait, oldest first
 	checkAt  time.Duration // 0 if no check is scheduled
 	checking bool
@@ -97,7 +96,7 @@ func (h *Holder) checkWaits(now time.Duration) {
 		h.waits.checkAt = now + waitPeriod
 	}
 	long := h.waits.long(now)
-	if len(long) == 0 || h.waits.checking {
+	if len(long) == 0 || h.waits.checking || !h.waits.logged {
 		return
 	}
 	h.waits.checking = true
@@ -139,12 +138,12 @@ func (h *Holder) reportWaits(long []*wait, now time.Duration, renewing bool) {
 		}
 		level := w.nextReport(now-w.since, cause)
 		due[level]++
-		if level != hclog.Off && level >= h.waits.log.GetLevel() && due[level] <= reportsPerCheck && h.life.Err() == nil {
+		if level != hclog.Off && level >= h.log.GetLevel() && due[level] <= reportsPerCheck && h.life.Err() == nil {
 			h.logWait(w, level, cause)
 		}
 	}
 	if omitted := due[hclog.Warn] - reportsPerCheck; omitted > 0 && h.life.Err() == nil {
-		h.waits.log.Warn("still waiting for more keys", "keys", omitted)
+		h.log.Warn("still waiting for more keys", "keys", omitted)
 		h.sleep(h.life, time.Minute) // no other check starts meanwhile
 	}
 }
@@ -170,14 +169,14 @@ func (w *wait) nextReport(waited time.Duration, cause error) hclog.Level {
 func (h *Holder) logWait(w *wait, level hclog.Level, cause error) {
 	waited := (h.clock.Now() - w.since).Round(time.Second)
 	if cause != nil {
-		h.waits.log.Log(level, "still waiting for the cluster", "key", w.key, "waited", waited, "error", cause)
+		h.log.Log(level, "still waiting for the cluster", "key", w.key, "waited", waited, "error", cause)
 		return
 	}
 	record, _ := h.probe(w.key) // the next check reports an outage
 	if !record.Held {
 		record = tenure.Record{Owner: "unknown"} // for example, a tenure from before a restore
 	}
-	h.waits.log.Log(level, "still waiting for a held key", "key", w.key, "waited", waited, "owner", record.Owner, "epoch", record.Epoch)
+	h.log.Log(level, "still waiting for a held key", "key", w.key, "waited", waited, "owner", record.Owner, "epoch", record.Epoch)
 }
 
 // A reader is a node, a client, or a wrapper that has kept their Get.

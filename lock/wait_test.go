@@ -164,9 +164,7 @@ func (refusingNetwork) Dial(context.Context, string) (net.Conn, error) {
 	return nil, errors.New("connection refused")
 }
 
-func TestUnreachableClusterIsLoggedByDefault(t *testing.T) {
-	stderr := hclog.DefaultOutput
-	defer func() { hclog.DefaultOutput = stderr }()
+func TestUnreachableClusterIsLogged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster, err := client.Dial(client.Config{Addrs: []string{"127.0.0.1:1"}, Network: refusingNetwork{}})
 		if err != nil {
@@ -175,8 +173,7 @@ func TestUnreachableClusterIsLoggedByDefault(t *testing.T) {
 		defer cluster.Close()
 		for _, store := range []tenure.Store{cluster, struct{ tenure.Store }{cluster}} {
 			var log logBuffer
-			hclog.DefaultOutput = &log
-			locks := lock.New(newHolder(t, store, nil))
+			locks := lock.New(newHolder(t, store, log.logger()))
 			go locks.Lock(t.Context(), "a")
 			go locks.TryLock(t.Context(), "b")
 			go locks.Lock(t.Context(), "returned", lock.WaitAtMost(12*time.Second))
