@@ -20,8 +20,6 @@ import (
 	"example.com/tenure/internal/owners"
 	"example.com/tenure/internal/route"
 	"example.com/tenure/internal/seats"
-	"example.com/tenure/internal/wire"
-	"example.com/tenure/node"
 )
 
 // A Child opens a replica whose node runs in a child process. [Main] returns one.
@@ -108,7 +106,7 @@ func (c *Child) Open(ctx context.Context) (*Replica, error) {
 	if err != nil {
 		return nil, err
 	}
-	cluster, err := client.Dial(client.Config{Addrs: nodeAddrs(at.Addrs, c.cfg.Node), TLS: c.cfg.Node.TLS, Network: c.cfg.Node.Network})
+	cluster, err := client.Dial(client.Config{Addrs: at.Addrs, TLS: c.cfg.Node.TLS, Network: c.cfg.Node.Network})
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("connect to the node's process: %w", err), p.Close())
 	}
@@ -119,20 +117,6 @@ func (c *Child) Open(ctx context.Context) (*Replica, error) {
 		n.stopInheriting = launch.Inherit(relative(at.Dir), cluster, log)
 	}
 	return newReplica(n, n.api, at.Location, cluster, c.cfg)
-}
-
-// nodeAddrs returns the valid addresses of known and of cfg, once each and in that order.
-func nodeAddrs(known []string, cfg node.Config) (addrs []string) {
-	candidates := slices.Concat(known, strings.Split(cfg.Join, ","))
-	for _, peer := range cfg.Peers {
-		candidates = append(candidates, peer.Addr)
-	}
-	for _, addr := range candidates {
-		if wire.ValidateAddr("addrs", addr, true) == nil && !slices.Contains(addrs, addr) {
-			addrs = append(addrs, addr)
-		}
-	}
-	return addrs
 }
 
 // A remote is the parent's side of a node that runs in a child.

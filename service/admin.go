@@ -36,9 +36,6 @@ func (r *Replica) serveAdmin(l net.Listener) {
 	r.background.Go(func() { r.fail(fmt.Errorf("serve --admin: %w", r.admin.Serve(l))) })
 }
 
-// checkAlive returns an error while the replica advertises an address that it has wrongly derived.
-func (r *Replica) checkAlive() error { return r.checkMember(member.Role.Alive) }
-
 // checkMember passes before the member has opened.
 func (r *Replica) checkMember(check func(member.Role) error) error {
 	r.mu.Lock()
@@ -50,7 +47,7 @@ func (r *Replica) checkMember(check func(member.Role) error) error {
 }
 
 func (r *Replica) serveLiveness(w http.ResponseWriter, _ *http.Request) {
-	if err := r.checkAlive(); err != nil {
+	if err := r.checkMember(member.Role.Alive); err != nil {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
 	}
@@ -62,7 +59,7 @@ func (r *Replica) setUnready(reason string) { r.unready.Store(&reason) }
 // Ready returns nil while the replica should get requests, and otherwise the reason. It is
 // the result of /readyz, for a program that has its own readiness probe. It does no I/O.
 func (r *Replica) Ready() error {
-	if err := r.checkAlive(); err != nil {
+	if err := r.checkMember(member.Role.Alive); err != nil {
 		return err
 	}
 	if reason := r.unready.Load(); reason != nil {

@@ -1,13 +1,10 @@
 package service
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"net"
 	"net/http"
-
-	"github.com/hashicorp/go-hclog"
 
 	"example.com/tenure/client"
 	"example.com/tenure/internal/launch"
@@ -82,7 +79,6 @@ func (r *Replica) nodeConfig() node.Config {
 	if o.ConfigureNode != nil && o.nodeAddr() != "" {
 		o.ConfigureNode(&cfg)
 	}
-	cfg.Logger = cmp.Or(cfg.Logger, hclog.NewNullLogger())
 	return cfg
 }
 

@@ -104,7 +104,7 @@ func (t Terms) CheckPeers(cfg node.Config) {
 // watch logs the mistakes that show only in the network or in the cluster. It returns when
 // the node stops.
 func (t Terms) watch(n *node.Node, cfg node.Config) {
-	WarnOfLoopback(context.Background(), cfg, t.Listen, peerAddrs(cfg))
+	WarnOfLoopback(context.Background(), cfg, t.Listen, PeerAddrs(cfg))
 	for reported := len(cfg.Peers); reported > 0; {
 		select {
 		case <-n.Done():
@@ -125,7 +125,8 @@ func (t Terms) watch(n *node.Node, cfg node.Config) {
 	}
 }
 
-func peerAddrs(cfg node.Config) []string {
+// PeerAddrs returns the addresses of the nodes that cfg names.
+func PeerAddrs(cfg node.Config) []string {
 	addrs := input.Split(cfg.Join)
 	for _, peer := range cfg.Peers {
 		addrs = append(addrs, peer.Addr)

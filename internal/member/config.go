@@ -3,7 +3,9 @@ package member
 import (
 	"cmp"
 	"context"
+	"net"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -12,8 +14,10 @@ import (
 	"example.com/tenure"
 	"example.com/tenure/client"
 	"example.com/tenure/holder"
+	"example.com/tenure/internal/input"
 	"example.com/tenure/internal/launch"
 	"example.com/tenure/internal/seats"
+	"example.com/tenure/internal/wire"
 )
 
 // A Config describes one replica. Without seeds, Node.Peers or Node.Join name fixed voters.
@@ -37,13 +41,30 @@ type Config struct {
 }
 
 // Resolve validates the settings of the seats, and fills in the defaults that need no network.
+// Each item of Seeds may be a list, or empty.
 func (c *Config) Resolve() (err error) {
 	c.Domain = strings.TrimSpace(c.Domain)
-	c.Seeds, err = seats.ParseSeeds(c.Terms.Seeds, c.Seeds)
-	if len(c.Seeds) > 0 {
-		c.Node.Listen = cmp.Or(c.Node.Listen, seats.DefaultListen(c.Seeds))
+	c.Seeds, err = input.Addrs(c.Terms.Seeds, input.Split(strings.Join(c.Seeds, ",")))
+	for _, seed := range c.Seeds {
+		err = cmp.Or(err, wire.ValidateAddr(c.Terms.Seeds, seed, true))
 	}
-	return cmp.Or(err, seats.CheckCount(c.Terms.Count, c.Count), seats.CheckDomain(c.Terms.Domain, c.Domain))
+	if err == nil && c.Count != 0 && c.Count != 3 && c.Count != 5 {
+		return &tenure.InvalidError{Field: c.Terms.Count, Value: strconv.Itoa(c.Count), Bound: "3 or 5"}
+	}
+	if len(c.Seeds) > 0 && c.Node.Listen == "" {
+		c.Node.Listen = defaultListen(c.Seeds)
+	}
+	return cmp.Or(err, seats.CheckDomain(c.Terms.Domain, c.Domain))
+}
+
+// defaultListen returns the port of the first seed on all interfaces, or that seed itself if
+// all seeds are on loopback.
+func defaultListen(seeds []string) string {
+	if seats.OnLoopback(seeds...) {
+		return seeds[0]
+	}
+	_, port, _ := net.SplitHostPort(seeds[0])
+	return ":" + port
 }
 
 // Locate fills in the defaults of a replica with seeds that depend on the host and its network.

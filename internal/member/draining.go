@@ -3,14 +3,12 @@ package member
 import (
 	"context"
 	"errors"
-	"net/url"
 	"slices"
-	"strings"
 	"time"
 
 	"example.com/tenure"
 	"example.com/tenure/client"
-	"example.com/tenure/internal/fleet/keys"
+	"example.com/tenure/internal/fleet/state"
 	"example.com/tenure/node"
 )
 
@@ -43,22 +41,15 @@ func (d *draining) Leave(ctx context.Context) error {
 func (d *draining) awaitOtherDrains(ctx context.Context) {
 	for last := time.Now(); time.Since(last) < QuietPeriod && ctx.Err() == nil; time.Sleep(QuietPeriod / 10) {
 		attempt, cancel := context.WithTimeout(ctx, QuietPeriod)
-		page, err := d.List(attempt, tenure.Listing{Prefix: keys.Fleet(d.cfg.Name).Members(), Limit: tenure.MaxListing})
+		replicas, err := state.LiveMembers(attempt, d.Node, d.cfg.Name)
 		cancel()
-		if err == nil && len(page.Views) == 0 {
+		if err == nil && len(replicas) == 0 {
 			return
 		}
-		if slices.ContainsFunc(page.Views, isDraining) {
+		if slices.ContainsFunc(replicas, func(p *state.Peer) bool { return p.Leaving }) {
 			last = time.Now()
 		}
 	}
-}
-
-// isDraining reads a member key.
-func isDraining(v tenure.View) bool {
-	_, query, _ := strings.Cut(v.Record.Key, "?")
-	attrs, _ := url.ParseQuery(query)
-	return v.Record.Held && !v.Expired && attrs.Has("leaving")
 }
 
 // endsQuorum reports whether the other reachable voters are no majority. It is false

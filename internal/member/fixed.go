@@ -5,10 +5,12 @@ import (
 	"errors"
 	"io"
 	"net"
+	"slices"
 	"strings"
 
 	"example.com/tenure/client"
 	"example.com/tenure/internal/httpapi"
+	"example.com/tenure/internal/launch"
 	"example.com/tenure/internal/wire"
 	"example.com/tenure/node"
 )
@@ -19,6 +21,21 @@ func openFixed(ctx context.Context, cfg Config) (*node.Node, error) {
 		cfg.Log.Warn("this replica has no seeds, so it runs alone in a cluster of its own; that suits only development", "to_join_others", cfg.Terms.ToJoin)
 	}
 	return cfg.Terms.Open(ctx, cfg.Node)
+}
+
+// locationOf lists the valid addresses of the node, of its members and of its configured peers, once each.
+func locationOf(n *node.Node, cfg node.Config) Location {
+	var members []string
+	for _, m := range n.Status().Members {
+		members = append(members, m.Addr)
+	}
+	at := Location{ID: cfg.ID, Addrs: []string{n.Addr()}}
+	for _, addr := range append(members, launch.PeerAddrs(cfg)...) {
+		if wire.ValidateAddr("addrs", addr, true) == nil && !slices.Contains(at.Addrs, addr) {
+			at.Addrs = append(at.Addrs, addr)
+		}
+	}
+	return at
 }
 
 // openWithClient connects to fixed voters, and starts the replica's node if it is one of them.
@@ -40,7 +57,7 @@ func openWithClient(ctx context.Context, cfg Config) (*Member, error) {
 	}
 	return &Member{
 		Role:     &draining{Node: n, cfg: cfg, client: cluster},
-		Location: Location{cfg.Node.ID, append([]string{n.Addr()}, cfg.Client.Addrs...)},
+		Location: locationOf(n, cfg.Node),
 		Cluster:  cluster, OnlyVoter: len(cfg.Client.Addrs) == 1,
 	}, nil
 }

@@ -9,6 +9,8 @@ import (
 	"io"
 	"net/http"
 
+	"github.com/hashicorp/go-hclog"
+
 	"example.com/tenure"
 	"example.com/tenure/internal/httpapi"
 	"example.com/tenure/internal/logqueue"
@@ -81,7 +83,7 @@ type Operator interface {
 
 // Open starts the member that a resolved configuration describes. It does not wait for a cluster.
 func Open(ctx context.Context, cfg Config) (*Member, error) {
-	cfg.Node.Logger = logqueue.New(cfg.Node.Logger)
+	cfg.Node.Logger = logqueue.New(cmp.Or(cfg.Node.Logger, hclog.NewNullLogger()))
 	cfg.Log = cmp.Or(cfg.Log, cfg.Node.Logger)
 	open := openAnnounced
 	if len(cfg.Seeds) > 0 {

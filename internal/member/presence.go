@@ -50,11 +50,7 @@ func openAnnounced(ctx context.Context, cfg Config) (*Member, error) {
 	staying, leave := context.WithCancel(context.Background())
 	m := &announced{Node: n, cfg: cfg, presence: presence, leave: leave, left: make(chan struct{})}
 	go m.stayPresent(staying, presencePrefix+cfg.Node.ID)
-	addrs := []string{n.Addr()}
-	for _, peer := range n.Status().Members {
-		addrs = append(addrs, peer.Addr)
-	}
-	return &Member{Role: m, Location: Location{cfg.Node.ID, addrs}, Cluster: n, Operator: m}, nil
+	return &Member{Role: m, Location: locationOf(n, cfg.Node), Cluster: n, Operator: m}, nil
 }
 
 func (m *announced) Init(ctx context.Context) (httpapi.InitResponse, error) {

@@ -5,11 +5,9 @@ import (
 	"context"
 	"fmt"
 	"hash/crc32"
-	"net"
 	"os"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -17,10 +15,8 @@ import (
 	"example.com/tenure/client"
 	"example.com/tenure/internal/clusterrecord"
 	"example.com/tenure/internal/httpapi"
-	"example.com/tenure/internal/input"
 	"example.com/tenure/internal/launch"
 	"example.com/tenure/internal/settings"
-	"example.com/tenure/internal/wire"
 	"example.com/tenure/node"
 )
 
@@ -68,14 +64,6 @@ func largestTTL(l httpapi.Lineage) time.Duration {
 	return time.Duration(l.LargestTTLMillis) * time.Millisecond
 }
 
-// CheckCount validates a number of voters, where 0 is the default.
-func CheckCount(field string, count int) error {
-	if count != 0 && count != DefaultCount && count != maxCount {
-		return &tenure.InvalidError{Field: field, Value: strconv.Itoa(count), Bound: "3 or 5"}
-	}
-	return nil
-}
-
 // CheckDomain validates a failure domain, which may be empty.
 func CheckDomain(field, domain string) error {
 	if domain != "" && (len(domain) > maxLabelBytes || tenure.ValidateKey(domain) != nil) {
@@ -100,28 +88,9 @@ func (c *Config) CheckTTL(largest time.Duration) error {
 	return refuse("this replica can hold no lease, because its TTL of %v exceeds the cluster's largest TTL of %v: lower %s, or run 'tenure cluster --largest-ttl %[1]v'", c.TTL, largest, c.Terms.TTL)
 }
 
-// ParseSeeds returns the addresses in items, each of which may be a list or empty.
-func ParseSeeds(field string, items []string) ([]string, error) {
-	seeds, err := input.Addrs(field, input.Split(strings.Join(items, ",")))
-	for _, seed := range seeds {
-		err = cmp.Or(err, wire.ValidateAddr(field, seed, true))
-	}
-	return seeds, err
-}
-
 // OnLoopback reports whether only this machine can reach the addresses.
 func OnLoopback(addrs ...string) bool {
 	return !slices.ContainsFunc(addrs, func(addr string) bool { return !settings.IsLoopback(addr) })
-}
-
-// DefaultListen returns the port of the first seed on all interfaces, or that seed itself if
-// all seeds are on loopback.
-func DefaultListen(seeds []string) string {
-	if OnLoopback(seeds...) {
-		return seeds[0]
-	}
-	_, port, _ := net.SplitHostPort(seeds[0])
-	return ":" + port
 }
 
 // DefaultID returns the host's name and a digest of the node's address, which distinguishes
