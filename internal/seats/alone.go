@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"example.com/tenure/internal/httpapi"
 	"example.com/tenure/internal/outcome"
@@ -16,6 +17,9 @@ import (
 // replica may have such a cluster too. When it gets seeds, its cluster is therefore unconfirmed:
 // the node responds with its status, but grants nothing. The directory does not record the
 // cluster until a survey has confirmed it, so a restart repeats the check.
+
+// confirmTime is ample for a running seed to adopt a cluster, and for a survey to show that.
+const confirmTime = 10 * time.Second
 
 // isLone reports whether a node is the only member of a cluster that no restore has created.
 func isLone(own httpapi.Status) bool { return len(own.Members) == 1 && len(own.Predecessors) == 0 }
@@ -35,10 +39,10 @@ func (s survey) clusters(own httpapi.Status, abandoned string) map[string]httpap
 	return newestClusters(all)
 }
 
-// isOnlySeed reports whether all seeds lead to this replica. One IP version suffices, because a
-// name such as localhost has an address of each.
+// isOnlySeed reports whether all seeds are this replica's own address. A seed that only leads here
+// may be a load balancer. One IP version suffices, because a name such as localhost has an address of each.
 func (s survey) isOnlySeed() bool {
-	return s.lookupErr == nil && slices.ContainsFunc(s.seeds, func(own string) bool {
+	return slices.ContainsFunc(s.seeds, func(own string) bool {
 		return !slices.ContainsFunc(s.seeds, func(seed string) bool {
 			return strings.HasPrefix(seed, "[") == strings.HasPrefix(own, "[") && !slices.Contains(s.own, seed)
 		})
@@ -53,19 +57,19 @@ func (s survey) isOnlySeed() bool {
 func checkLone(cfg *Config, own httpapi.Status, found survey) error {
 	problem := fmt.Sprintf("%s has the cluster of a replica that ran without seeds, and grants nothing", cfg.Node.Dir)
 	if clusters := found.clusters(own, cfg.Node.AbandonedRestore); len(clusters) > 1 {
-		return refuse("%s, because it has found %s, of which only one may run: stop this replica, empty %s and start it again, or do that with the replicas of every other cluster; "+
-			"if one belongs to another environment, correct the seeds instead", problem, describeClusters(clusters), cfg.Node.Dir)
+		return refuse("%s, because it has found %s, of which only one may run: stop all replicas that ran alone, empty %s and the directories of the others, "+
+			"start them again, and run 'tenure init'; if a cluster belongs to another environment, correct the seeds instead", problem, describeClusters(clusters), cfg.Node.Dir)
 	}
 	for addr, err := range found.unidentified {
 		return refuse("%s while the seed %s may have another cluster, and gives no status (%s): repair or stop that server", problem, addr, outcome.Reason(err))
 	}
-	if found.blind() {
-		return refuse("%s until the seeds resolve: %v", problem, found.lookupErr)
-	}
 	adopted := slices.ContainsFunc(found.replicas, func(s httpapi.Status) bool { return s.Seats.ClusterID == own.ClusterID })
+	if found.blind() || !adopted && found.lookupErr != nil {
+		return refuse("%s until the seeds resolve, also while no replica is ready: %v", problem, found.lookupErr)
+	}
 	if !adopted && !found.isOnlySeed() {
 		return refuse("%s until a seed has adopted that cluster: start another seed with an empty directory and with %s among its seeds, "+
-			"or stop this replica, empty %s and start it again", problem, cfg.Node.Advertise, cfg.Node.Dir)
+			"or make that address the only seed if no other replica has a cluster; to join another cluster instead, stop this replica and empty %s", problem, cfg.Node.Advertise, cfg.Node.Dir)
 	}
 	return nil
 }
@@ -73,6 +77,7 @@ func checkLone(cfg *Config, own httpapi.Status, found survey) error {
 // confirm lets the node grant if the survey allows that. The node must have been listening before
 // the survey began, so that of two replicas that start together, at least one finds the other.
 func (n *localNode) confirm(ctx context.Context, found survey) {
+	found.own, _ = n.peers.resolve(ctx, []string{n.cfg.Node.Advertise}) // the next survey tries again
 	if ctx.Err() == nil && checkLone(n.cfg, n.status(), found) == nil {
 		n.unconfirmed.Store(false)
 		n.log.Info("no seed has another cluster, so this replica continues the one that it created without seeds")

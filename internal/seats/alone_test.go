@@ -5,6 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/http"
+	"net/http/httputil"
+	"net/url"
 	"os"
 	"slices"
 	"strings"
@@ -109,6 +112,11 @@ func TestRemedyForReplicasThatRanAlone(t *testing.T) {
 		}
 		l.ready(l.running...)
 		l.healthy()
+		for _, r := range l.running {
+			if problem := r.Seats().Problem; problem != "" {
+				l.Errorf("%s still reports: %s", r.ID(), problem)
+			}
+		}
 		if got := l.running[2].Lineage().ClusterID; got != kept {
 			l.Errorf("the cluster is %s, want %s", got, kept)
 		}
@@ -123,11 +131,34 @@ func TestReplicasThatRanAloneAndCannotFindEachOther(t *testing.T) {
 				l.start(cfg)
 			}
 			time.Sleep(20 * time.Second)
+			_, err := l.running[len(kinds)-1].Init(l.Context())
+			l.refused(err, "grants nothing")
 			if got := l.grantingClusters(); got != 0 {
 				l.Errorf("%s: %d clusters grant", kinds, got)
 			}
 		})
 	}
+}
+
+// The balancer leads each replica to itself, as one with sticky sessions or with only one backend would.
+func TestSeedThatIsALoadBalancerConfirmsNothing(t *testing.T) {
+	simulate(t, func(l *lab) {
+		cfg := l.withTwoSeeds("A")[0]
+		cfg.Seeds = []string{"balancer:1"}
+		balancer := l.net.Host("balancer")
+		listener, err := balancer.Listen(cfg.Seeds[0])
+		l.must(err)
+		server := &http.Server{Handler: &httputil.ReverseProxy{
+			Rewrite:      func(r *httputil.ProxyRequest) { r.SetURL(&url.URL{Scheme: "http", Host: cfg.Node.Advertise}) },
+			Transport:    NewHTTPClient(node.Config{Network: balancer}).Transport,
+			ErrorHandler: func(w http.ResponseWriter, _ *http.Request, _ error) { w.WriteHeader(http.StatusBadGateway) },
+		}}
+		go server.Serve(listener)
+		defer server.Close()
+		r := l.start(cfg)
+		time.Sleep(20 * time.Second)
+		l.refused(r.Ready(), "has adopted")
+	})
 }
 
 func TestCheckLone(t *testing.T) {
@@ -146,7 +177,7 @@ func TestCheckLone(t *testing.T) {
 		"a seed has adopted the cluster": {survey{replicas: adopter}, "<nil>"},
 		"it is the only seed":            {survey{own: self, seeds: []string{self[0], "[::1]:1"}}, "<nil>"},
 		"the other seed is absent":       {survey{own: self, seeds: []string{self[0], "127.0.0.2:1"}}, "has adopted"},
-		"the other seed has no address":  {survey{own: self, seeds: self, lookupErr: &net.DNSError{IsNotFound: true}}, "has adopted"},
+		"the other seed has no address":  {survey{own: self, seeds: self, lookupErr: &net.DNSError{IsNotFound: true}}, "resolve"},
 		"a spare knows another cluster":  {survey{replicas: append(adopter, knowing("other"))}, "cluster other"},
 		"a starting node has another":    {survey{replicas: []httpapi.Status{starting}}, "cluster other"},
 		"a seed still runs alone":        {survey{replicas: adopter, fixed: []httpapi.Status{{ClusterID: "other"}}}, "cluster other"},

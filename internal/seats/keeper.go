@@ -166,7 +166,13 @@ func (k *Keeper) Err() error { return k.life.err() }
 // Init creates the cluster. It changes nothing if the cluster works, and refuses if there is
 // any sign that one has existed.
 func (k *Keeper) Init(ctx context.Context) (httpapi.InitResponse, error) {
-	return k.recovery.initialize(ctx)
+	result, err := k.recovery.initialize(ctx)
+	for began := time.Now(); err == nil && !k.MayGrant(); sleep(ctx, tick) {
+		if time.Since(began) > confirmTime || ctx.Err() != nil {
+			return httpapi.InitResponse{}, refuse("%s", k.advisor.noLeader())
+		}
+	}
+	return result, err
 }
 
 // Recover replaces a cluster that has lost its majority. A repeated request waits for the

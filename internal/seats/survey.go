@@ -41,7 +41,7 @@ type survey struct {
 	late         []httpapi.Status // the recent status of replicas that have now exceeded a timeout
 	clocks       clocks
 	seeds        []string // resolved
-	own          []string // the addresses that lead to this replica
+	own          []string // the advertised address, resolved only for a confirmation
 	lookupErr    error
 }
 
@@ -100,7 +100,7 @@ func (p *surveyor) surveyWithin(ctx context.Context, sample int, timeout time.Du
 	if p.undecided() && len(p.candidates(p.lastSurvey())) > 1 { // a sample without either cluster would advise an init
 		sample = everyone
 	}
-	found := survey{unidentified: make(map[string]error), clocks: make(clocks), own: []string{p.cfg.Node.Advertise}}
+	found := survey{unidentified: make(map[string]error), clocks: make(clocks)}
 	var mu sync.Mutex
 	var asking sync.WaitGroup
 	asked := map[string]bool{p.cfg.Node.Advertise: true}
@@ -120,9 +120,7 @@ func (p *surveyor) surveyWithin(ctx context.Context, sample int, timeout time.Du
 					found.late = append(found.late, recent)
 				}
 				switch {
-				case isAbsent(err) || err == errOtherStore:
-				case s.Addr == p.cfg.Node.Advertise:
-					found.own = append(found.own, addr)
+				case isAbsent(err) || err == errOtherStore || s.Addr == p.cfg.Node.Advertise:
 				case err != nil:
 					found.unidentified[addr] = err
 				case s.Seats == nil:
@@ -142,7 +140,7 @@ func (p *surveyor) surveyWithin(ctx context.Context, sample int, timeout time.Du
 	mu.Lock()
 	ask(p.view.Snapshot().Voters())
 	mu.Unlock()
-	seeds, err := p.resolve(ctx)
+	seeds, err := p.resolve(ctx, p.cfg.Seeds)
 	mu.Lock()
 	found.seeds = seeds
 	ask(p.nextSample(seeds, sample))
@@ -198,11 +196,11 @@ func (p *surveyor) learnFrom(ctx context.Context, addr string, v *visit) (httpap
 }
 
 // resolve returns every address of every seed. A custom network resolves names itself.
-func (p *surveyor) resolve(ctx context.Context) ([]string, error) {
+func (p *surveyor) resolve(ctx context.Context, seeds []string) ([]string, error) {
 	if network := p.cfg.Node.Network; network != nil && network != wire.TCP() {
-		return p.cfg.Seeds, nil
+		return seeds, nil
 	}
-	addrs, err := lookUpSeeds(ctx, p.cfg.Seeds)
+	addrs, err := lookUpSeeds(ctx, seeds)
 	return view.Union(addrs), err
 }
 

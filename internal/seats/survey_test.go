@@ -76,7 +76,7 @@ func TestRecoveryBehindProxies(t *testing.T) {
 func TestOneFailingSeedBlindsASurvey(t *testing.T) {
 	dnstest.Fail(t, func(name string, _ bool) bool { return name == "failing.test." })
 	k := &surveyor{cfg: &Config{Seeds: []string{"missing.test.:1", "failing.test.:1"}}}
-	if _, err := k.resolve(context.Background()); !isOutage(err) {
+	if _, err := k.resolve(context.Background(), k.cfg.Seeds); !isOutage(err) {
 		t.Errorf("got %v", err)
 	}
 }

@@ -104,7 +104,8 @@ func (v *View) Learn(s httpapi.Status) {
 			known.Members = s.Seats.Voters
 			known.Reached = false
 		}
-		if s.Leader != "" && s.Seats.ClusterID != known.ClusterID && !slices.Contains(known.Predecessors, s.ClusterID) {
+		works := s.Leader != "" && (s.Seats.Connected || len(s.Members) != 1) // an unconfirmed node elects itself, but grants nothing
+		if works && s.Seats.ClusterID != known.ClusterID && !slices.Contains(known.Predecessors, s.ClusterID) {
 			v.rivalAddr = s.Addr
 			v.rivalSeen = time.Now()
 		}
