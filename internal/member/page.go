@@ -26,7 +26,7 @@ type statusPage struct {
 	node  Node
 	addrs []string
 	web   *http.Client
-	voter atomic.Pointer[string] // the address that has responded last
+	voter atomic.Pointer[string] // the address that was asked last
 }
 
 // StatusPage returns a handler that serves the cluster's status page at every path. It connects
@@ -49,9 +49,9 @@ func (p *statusPage) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	// Without a voter, a spare's own page says what is wrong.
 	voters := cmp.Or(p.node.Referral(), &wire.Referral{Voters: p.addrs})
 	for _, addr := range p.inOrder(voters.Voters) {
+		p.voter.Store(&addr)
 		err := p.relay(w, r, addr, voters.ClusterID)
-		if err == nil {
-			p.voter.Store(&addr)
+		if err == nil || r.Context().Err() != nil {
 			return
 		}
 	}
@@ -60,7 +60,7 @@ func (p *statusPage) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// inOrder starts with the voter that has responded last, so that a dead one delays only one request.
+// inOrder starts with the voter that was asked last, so that later requests skip the dead ones.
 func (p *statusPage) inOrder(voters []string) []string {
 	first := max(slices.Index(voters, *p.voter.Load()), 0)
 	return slices.Concat(voters[first:], voters[:first])
