@@ -43,6 +43,7 @@ func (r *Replica) Serve(ctx context.Context, handler http.Handler) error {
 		if err != nil {
 			return errors.Join(err, r.Close())
 		}
+		r.Go(r.announceStop)
 		if handler == nil {
 			handler = http.NotFoundHandler()
 		}

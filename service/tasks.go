@@ -78,6 +78,17 @@ func (r *Replica) Locks() *lock.Locks {
 	return lock.New(r.tasks.holder.Load())
 }
 
+// announceStop is a task that makes stopping fixed voters wait until this replica has released its locks.
+func (r *Replica) announceStop(ctx context.Context) error {
+	<-ctx.Done()
+	ctx, cancel := context.WithTimeout(r.alive, member.QuietPeriod)
+	defer cancel()
+	if h := r.tasks.holder.Load(); h != nil && len(h.Leases()) > 0 {
+		_, _ = h.Acquire(ctx, member.StoppingPrefix(r.name)+r.options.ID, holder.OneOff, holder.Presence) // Otherwise the locks may have to expire.
+	}
+	return nil
+}
+
 // stop cancels the tasks, waits for them until the deadline, calls awaitUnlocks, and releases the
 // locks. Later calls return the result of the first.
 func (t *tasks) stop(deadline time.Time, awaitUnlocks func()) error {

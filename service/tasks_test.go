@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"reflect"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -18,6 +20,7 @@ import (
 	"example.com/tenure/fleet"
 	"example.com/tenure/holder"
 	"example.com/tenure/internal/freeport"
+	"example.com/tenure/internal/member"
 	"example.com/tenure/lock"
 	"example.com/tenure/metrics"
 	"example.com/tenure/node"
@@ -198,5 +201,47 @@ func TestServiceWithoutTenantsUsesLocks(t *testing.T) {
 	must(t, r.Serve(ctx, nil))
 	if ctx.Err() != context.Canceled {
 		t.Error("the replica has not become a ready leader")
+	}
+}
+
+func TestFixedVotersWithoutJoinWaitForALock(t *testing.T) {
+	s := newSite(t, 3)
+	ctx, stop := context.WithTimeout(t.Context(), time.Minute)
+	defer stop()
+	var replicas sync.WaitGroup
+	var ready atomic.Int32
+	for _, peer := range s.peers {
+		replicas.Go(func() {
+			r, err := Start(ctx, "jobs", &Options{ID: peer.ID, Peers: s.peers, HTTP: "127.0.0.1:0", Data: s.dir, NoStore: true, Logger: hclog.NewNullLogger()})
+			if err != nil {
+				t.Error(err)
+				return
+			}
+			r.Go(func(running context.Context) error {
+				for r.Ready() != nil && sleep(running, 10*time.Millisecond) {
+				}
+				if ready.Add(1) < 3 {
+					return nil
+				}
+				return r.Locks().Campaign(running, "job", func(leading context.Context) error {
+					stop()
+					<-leading.Done()
+					time.Sleep(4 * member.QuietPeriod)
+					limited, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+					defer cancel()
+					if _, err := r.Cluster().Get(limited, "job"); err != nil {
+						t.Errorf("the cluster has stopped before the lock's holder: %v", err)
+					}
+					return nil
+				})
+			})
+			if err := r.Serve(ctx, nil); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	replicas.Wait()
+	if ctx.Err() != context.Canceled {
+		t.Error("no replica has become the leader")
 	}
 }

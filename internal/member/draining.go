@@ -15,6 +15,10 @@ import (
 // QuietPeriod is how long no replica must have drained before a service's fixed voter stops.
 const QuietPeriod = time.Second
 
+// StoppingPrefix and a replica's ID make the key with which a replica that is no member of its
+// fleet asks the fixed voters to wait for its shutdown.
+func StoppingPrefix(service string) string { return service + "/stopping/" }
+
 // A draining is a service's fixed voter. Its Leave waits while other replicas hand their tenants over.
 type draining struct {
 	*node.Node
@@ -42,11 +46,13 @@ func (d *draining) awaitOtherDrains(ctx context.Context) {
 	for last := time.Now(); time.Since(last) < QuietPeriod && ctx.Err() == nil; time.Sleep(QuietPeriod / 10) {
 		attempt, cancel := context.WithTimeout(ctx, QuietPeriod)
 		replicas, err := state.LiveMembers(attempt, d.Node, d.cfg.Name)
+		stopping, _ := d.List(attempt, tenure.Listing{Prefix: StoppingPrefix(d.cfg.Name)})
 		cancel()
-		if err == nil && len(replicas) == 0 {
+		if err == nil && len(replicas)+len(stopping.Views) == 0 && len(d.cfg.Client.Addrs) == 1 {
 			return
 		}
-		if slices.ContainsFunc(replicas, func(p *state.Peer) bool { return p.Leaving }) {
+		drains := slices.ContainsFunc(replicas, func(p *state.Peer) bool { return p.Leaving })
+		if drains || slices.ContainsFunc(stopping.Views, func(v tenure.View) bool { return v.Record.Held && !v.Expired }) {
 			last = time.Now()
 		}
 	}
