@@ -241,6 +241,7 @@ func TestReduceKeepsWhatFails(t *testing.T) {
 }
 
 func TestFailedStartShowsTheLog(t *testing.T) {
+	t.Parallel()
 	for _, then := range []string{"exit 1", "exec sleep 60"} {
 		var stderr strings.Builder
 		args := []string{"run", "--out", t.TempDir(), "--start-timeout", "1s", "--replicas", "1", "--write", "http://{addr}/{key}",

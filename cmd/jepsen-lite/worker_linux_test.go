@@ -12,6 +12,7 @@ import (
 
 // The worker has no lock. Its line must stay text in a terminal and on the page.
 func TestWorkersLinesAreQuoted(t *testing.T) {
+	t.Parallel()
 	const script = `while :; do printf 'sent <b>\033[2J job %s\n' "$((n += 1))"; sleep 0.1; done`
 	dir := t.TempDir()
 	var stdout, stderr strings.Builder
