@@ -16,7 +16,8 @@ import (
 // A diagnosis is a violation in the user's terms.
 type diagnosis struct {
 	what, how string
-	at        time.Duration
+	at        time.Duration  // when the proof was complete
+	began     time.Duration  // the start of an overlap, or else the same time
 	faults    []history.Span // the recent ones, any of which can be the cause
 	quotes    []string       // a worker's lines
 	fault     *suspect       // nil if no fault came before it
@@ -86,18 +87,19 @@ func soleResponders(h *history.History) map[keyEpoch]string {
 
 func (d *diagnoser) diagnose(v check.Violation) diagnosis {
 	out := d.symptom(v)
-	if out.at == 0 {
-		out.at = v.To
-		if len(out.requests) > 0 && out.requests[0].Outcome == history.OK {
-			out.at = max(out.at, out.requests[0].Return)
-		}
+	out.at = v.To
+	if len(out.requests) > 0 && out.requests[0].Outcome == history.OK {
+		out.at = max(out.at, out.requests[0].Return)
+	}
+	if out.began == 0 {
+		out.began = out.at
 		out.fault = d.suspectAt(out.at)
 	}
 	if out.fault != nil && out.fault.Event.F == plan.ServerRestart && slices.Contains(forgetfulRules, v.Rule) {
 		out.cause = forgotten
 	}
 	out.cause = cmp.Or(out.cause, ruleCauses[v.Rule])
-	out.faults = d.recentFaults(out.at)
+	out.faults = d.recentFaults(out.began)
 	return out
 }
 

@@ -247,7 +247,7 @@ func (r *Report) HTML(w io.Writer) error {
 	var main *diagram
 	var all []*diagram
 	var requests []request
-	if found := r.mainDiagnoses(); len(found) > 0 {
+	if found := r.mainDiagnoses(r.violations()); len(found) > 0 {
 		main = found[0].diagram()
 	}
 	for _, x := range r.Explanations {

@@ -23,7 +23,7 @@ func (r *Report) summary() []string {
 	seed := fmt.Sprintf(" (seed %d)", r.history.Terms.Seed)
 	switch r.Judgement.Verdict {
 	case check.Violated:
-		main := r.mainDiagnoses()
+		main := r.mainDiagnoses(r.violations())
 		return slices.Concat([]string{"VIOLATION: " + main[0].what + seed}, r.explain(main[0], main[1:]), r.observations())
 	case check.Unknown:
 		reasons := slices.Concat(r.Judgement.Reasons, insertEarly(r.notes(history.NotAchieved), r.lastErrors()))
@@ -183,27 +183,33 @@ func lastErrors(h *history.History, key string, until time.Duration) (lines []st
 	return lines
 }
 
-// violations returns all violations in the order of the summary.
-func (r *Report) violations() []check.Violation {
+// byTime returns all violations, the earliest first.
+func (r *Report) byTime() []check.Violation {
 	violations := r.Judgement.Violations()
 	slices.SortStableFunc(violations, func(a, b check.Violation) int {
 		return cmp.Or(cmp.Compare(a.To, b.To), cmp.Compare(rank(a.Rule == "W2"), rank(b.Rule == "W2"))) // a missing write is the clearest proof
 	})
+	return violations
+}
+
+// violations returns all violations in the order of the summary.
+func (r *Report) violations() []check.Violation {
+	violations := r.byTime()
 	if len(r.overlaps) > 0 && violations[0].Rule == "K1" { // the first overlap is often the least serious
 		violations = slices.Insert(violations, 0, slices.MinFunc(r.overlaps, func(a, b overlap) int { return a.priority() - b.priority() }).Violation)
 	}
 	return violations
 }
 
-// mainDiagnoses explains the earliest violation of each rule and fault.
-func (r *Report) mainDiagnoses() (main []diagnosis) {
+// mainDiagnoses explains the first of these violations for each rule and fault.
+func (r *Report) mainDiagnoses(violations []check.Violation) (main []diagnosis) {
 	type symptom struct {
 		rule  string
 		fault time.Duration // when the last one began
 	}
 	seen := make(map[symptom]bool)
 	var keys []string
-	for _, v := range r.violations() {
+	for _, v := range violations {
 		if slices.Contains(keys, v.Key) || len(main) == summaryItems { // probably a consequence of the key's first violation
 			continue
 		}
@@ -224,14 +230,10 @@ func (r *Report) mainDiagnoses() (main []diagnosis) {
 // explain returns the fault, the likely cause and the evidence of one violation, and mentions the others.
 func (r *Report) explain(main diagnosis, others []diagnosis) []string {
 	when := field("while:", "no fault had been injected yet")
-	if main.fault != nil && main.fault.To < main.at {
+	if main.fault != nil && main.fault.To < main.began {
 		when = field("after:", main.fault.String())
 	} else if main.fault != nil {
 		when = field("while:", main.fault.String())
-	}
-	at := seconds(main.at)
-	if started := r.history.Terms.Started; !started.IsZero() {
-		at += ", which is " + started.Add(main.at).Format(timeOfDay)
 	}
 	var also, faults []string
 	for _, other := range others {
@@ -244,13 +246,32 @@ func (r *Report) explain(main diagnosis, others []diagnosis) []string {
 		field("likely:", strings.Split(main.cause, "\n")...),
 		field("overlaps:", r.longestOverlaps()...),
 		field("evidence:", append(strings.Split(main.how, "\n"), main.quotes...)...),
-		field("time:", at),
+		field("time:", r.moment(main.at)),
 		field("also:", also...),
 		field("faults:", faults...))
 }
 
 // timeOfDay is the layout of a time that a reader looks for in logs.
 const timeOfDay = "2006-01-02 15:04:05.000 Z07:00"
+
+// moment returns a time of the run, with the time of day if the history has it.
+func (r *Report) moment(t time.Duration) string {
+	if started := r.history.Terms.Started; !started.IsZero() {
+		return seconds(t) + ", which is " + started.Add(t).Format(timeOfDay)
+	}
+	return seconds(t)
+}
+
+// otherMoments says when the earliest violations happened, except for the one whose time the summary has.
+func (r *Report) otherMoments() (lines []string) {
+	main := r.mainDiagnoses(r.violations())
+	for _, found := range r.mainDiagnoses(r.byTime()) {
+		if found.at != main[0].at {
+			lines = append(lines, fmt.Sprintf("%.200s: first seen at %s", found.what, r.moment(found.at)))
+		}
+	}
+	return lines
+}
 
 func describe(s *history.Span) string {
 	text := s.Event.F

@@ -39,7 +39,7 @@ func (r *Report) Text(w io.Writer) error {
 	if relative, err := filepath.Rel(cwd, page); err == nil && filepath.IsLocal(relative) {
 		page = relative
 	}
-	head := []string{"faults injected: " + r.injected(), ""}
+	head := append(r.otherMoments(), "faults injected: "+r.injected(), "")
 	tail := slices.Concat(
 		field("report:", cmp.Or(page, "not written; pass --out DIR")),
 		field("replay:", r.history.Terms.Replay),

@@ -230,3 +230,15 @@ func TestMemoryPerLine(t *testing.T) {
 		t.Errorf("each line allocates %d bytes", each)
 	}
 }
+
+func TestTheFirstOverlapKeepsItsTime(t *testing.T) {
+	h, err := history.ReadFile("../testdata/golden/violation/worker-overlap.jsonl.gz")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var text strings.Builder
+	err = report.New(h, check.Judge(h)).Text(&text)
+	if err != nil || !strings.Contains(text.String(), "first seen at 8.97s, which is 2026-12-31 07:00:03.248 Z\n") {
+		t.Errorf("got %v and:\n%s", err, &text)
+	}
+}

@@ -81,7 +81,7 @@ func (d *diagnoser) quoteLines(v check.Violation) diagnosis {
 		return out
 	}
 	o := d.newOverlap(v)
-	out.at = v.From
+	out.began = v.From
 	out.fault = o.fault
 	out.cause = d.whyOverlap(o)
 	if v.Rule == "K1" {
