@@ -11,6 +11,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -63,7 +64,7 @@ func front(users *fleet.Fleet[string], router http.Handler) http.Handler {
 func (s *server) expireLoop(ctx context.Context, users *fleet.Fleet[string]) {
 	for ; ctx.Err() == nil; time.Sleep(100 * time.Millisecond) {
 		for _, user := range s.cachedUsers() {
-			err := users.Do(ctx, user, func(context.Context, string) error {
+			err := users.Do(fleet.Background(ctx), user, func(context.Context, string) error {
 				s.expire(user)
 				return nil
 			})
@@ -124,6 +125,37 @@ func TestHandlerWithoutACluster(t *testing.T) {
 	if response.Body.String() != "hello" {
 		t.Errorf("got %d %s", response.Code, response.Body)
 	}
+}
+
+func TestBackgroundLoopLetsTenantsSleep(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		db := &database{rows: map[string][]string{}}
+		s := newServer(db)
+		cfg := s.config()
+		cfg.Name, cfg.Replica = "inbox", "r1"
+		cfg.Clock = tenure.MonotonicClock()
+		cfg.Cluster = holdertest.NewStore(cfg.Clock)
+		users, err := fleet.Join(t.Context(), cfg)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer users.Close()
+		front(users, s.router()).ServeHTTP(httptest.NewRecorder(), httptest.NewRequest("POST", "/users/ann/spam", nil))
+		loopFor := func(d time.Duration) {
+			ctx, cancel := context.WithTimeout(t.Context(), d)
+			defer cancel()
+			s.expireLoop(ctx, users)
+		}
+
+		loopFor(time.Minute)
+		if awake, stored := s.cachedUsers(), db.load("ann"); len(awake) != 1 || len(stored) != 0 {
+			t.Errorf("a minute after the request, %q are awake and %q are stored; want ann, without the spam", awake, stored)
+		}
+		loopFor(6 * time.Minute)
+		if awake := s.cachedUsers(); len(awake) != 0 {
+			t.Errorf("seven minutes after the last request, %q are still awake", awake)
+		}
+	})
 }
 
 // A deployment runs replicas with seats in the test's process.
