@@ -50,9 +50,10 @@ func TestTutorial(t *testing.T) {
 	}
 }
 
-// TestReadme follows the README in one shell: it saves each go block as main.go, and pastes each
-// sh block. The blocks have fixed ports, so they run on a loopback address of their own. The test
-// of examples/failover checks the console block.
+// TestReadme follows the README in one shell: it saves a whole program as main.go, and pastes each
+// sh block. Any other go block must be part of examples/locktls, which an sh block runs. The blocks
+// have fixed ports, so they run on a loopback address of their own. The test of examples/failover
+// checks the console block.
 func TestReadme(t *testing.T) {
 	longtest.Require(t)
 	if _, err := exec.LookPath("curl"); err != nil || runtime.GOOS != "linux" {
@@ -72,7 +73,11 @@ func TestReadme(t *testing.T) {
 	for _, m := range regexp.MustCompile("(?s)```(\\w*)\n(.*?)```").FindAllStringSubmatch(read(t, "README.md"), -1) {
 		switch language, block := m[1], m[2]; language {
 		case "go":
-			script += "cat >main.go <<'END'\n" + block + "END\n"
+			if strings.HasPrefix(block, "package main") {
+				script += "cat >main.go <<'END'\n" + block + "END\n"
+			} else if !strings.Contains(plain(read(t, "examples/locktls/main.go")), plain(block)) {
+				t.Fatalf("examples/locktls lacks these lines:\n%s", block)
+			}
 		case "sh":
 			script += readmeStep(block)
 		case "console":
