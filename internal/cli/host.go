@@ -22,13 +22,13 @@ var hostVerb = verb{
 	summary: "run a service in any language as a replica of a fleet",
 	help: `
 Starts a node and the command, which serves HTTP on the Unix socket in TENURE_SOCKET.
-The host opens tenants on demand, forwards each request to its tenant's replica, and
+Tenure opens tenants on demand, forwards each request to its tenant's replica, and
 responds only while it holds the lease. Each tenant has a durable SQLite database and
 an alarm. docs/guides/host.md describes the protocol. It needs Linux, or macOS for
 development.
 
 SIGTERM and SIGINT hand the tenants over, and then stop the command. If the command
-exits or freezes, the host releases its leases and exits with code 1.
+exits or freezes, Tenure releases its leases and exits with code 1.
 
 The flags from --admin on can also be set in variables, such as TENURE_ID.
 

@@ -94,7 +94,7 @@ func (f *Fleet) Write(w io.Writer, name string, g Gauges) error {
 	out.Gauge("tenure_fleet_tenants_open", "Tenants that are open on this replica. In an on-demand fleet, its awake tenants.", float64(g.Open), "fleet", name)
 	out.Gauge("tenure_fleet_tenants_unserved", "Tenants of the whole fleet that no replica serves.", float64(g.Unserved), "fleet", name)
 	out.Gauge("tenure_fleet_tenants_quarantined", "Tenants of the whole fleet that are quarantined for crashing replicas.", float64(g.Quarantined), "fleet", name)
-	out.Gauge("tenure_fleet_replicas_unreachable", "Replicas of the whole fleet that their peers cannot reach.", float64(g.Unreachable), "fleet", name)
+	out.Gauge("tenure_fleet_replicas_unreachable", "Replicas of the whole fleet that other replicas cannot reach.", float64(g.Unreachable), "fleet", name)
 	for _, kind := range load.Kinds {
 		out.Gauge("tenure_fleet_problems", "Problems of the whole fleet that 'tenure fleet' lists, by kind: store, placement, link, clock, open, hung, request, alarm, migration or job. Each replica lists up to six of a kind, but every tenant with a failing job counts.", float64(g.Problems[kind]), "fleet", name, "kind", string(kind))
 	}
