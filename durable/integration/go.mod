@@ -12,9 +12,9 @@ replace (
 tool example.com/tenure/examples/notes
 
 require (
-	example.com/tenure v0.9.0
-	example.com/tenure/durable/remote v0.9.0
-	example.com/tenure/durable/s3store v0.9.0
+	example.com/tenure v0.10.0
+	example.com/tenure/durable/remote v0.10.0
+	example.com/tenure/durable/s3store v0.10.0
 	github.com/aws/aws-sdk-go-v2 v1.45.1
 	github.com/aws/aws-sdk-go-v2/service/s3 v1.109.1
 	github.com/aws/smithy-go v1.28.1

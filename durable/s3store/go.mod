@@ -5,7 +5,7 @@ go 1.25.0
 replace example.com/tenure => ../..
 
 require (
-	example.com/tenure v0.9.0
+	example.com/tenure v0.10.0
 	github.com/aws/aws-sdk-go-v2 v1.45.1
 	github.com/aws/aws-sdk-go-v2/service/s3 v1.109.1
 	github.com/aws/smithy-go v1.28.1
