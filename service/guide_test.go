@@ -98,10 +98,10 @@ func (s *server) serveWhole(ctx context.Context, options *service.Options) error
 }
 
 // runOnLeader runs a job on one replica at a time, and retries it after an error.
-func runOnLeader(replica *service.Replica, job func(context.Context) error) {
+func runOnLeader(replica *service.Replica, key string, job func(context.Context) error) {
 	replica.Go(func(ctx context.Context) error {
 		for {
-			err := replica.Locks().Campaign(ctx, "inbox-digest", job)
+			err := replica.Locks().Campaign(ctx, key, job)
 			if ctx.Err() != nil {
 				return nil
 			}
@@ -253,7 +253,7 @@ func TestJobIsRetriedAndNeverOverlaps(t *testing.T) {
 		if _, err := service.Join(ctx, replica, newServer(nil).config()); err != nil {
 			return err
 		}
-		runOnLeader(replica, func(leading context.Context) error {
+		runOnLeader(replica, "inbox-digest", func(leading context.Context) error {
 			if starts.Add(1) == 1 {
 				return errors.New("the first run fails")
 			}

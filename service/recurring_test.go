@@ -21,8 +21,8 @@ import (
 
 // A schedule is a row in your database that holds the time of a job's next run.
 type schedule interface {
-	// Load returns the stored time. If there is none yet, it stores and returns first.
-	Load(ctx context.Context, first time.Time) (time.Time, error)
+	// Load returns the stored time. If there is none yet, it stores firstRun and returns that.
+	Load(ctx context.Context, firstRun time.Time) (time.Time, error)
 	// Advance stores next, unless a later time is already stored.
 	Advance(ctx context.Context, next time.Time) error
 }
@@ -43,6 +43,9 @@ func runHourly(ctx context.Context, s schedule, job func(ctx context.Context, du
 		}
 		if err := job(ctx, due); err != nil {
 			return err
+		}
+		if ctx.Err() != nil {
+			return nil // the job may have stopped early, so the next owner repeats it
 		}
 		due = due.Add(time.Hour)
 		if err := s.Advance(ctx, due); err != nil {
@@ -72,29 +75,30 @@ type digestFleet struct {
 	sent           []string
 }
 
-func (d *digestFleet) Load(ctx context.Context, first time.Time) (time.Time, error) {
+func (d *digestFleet) Load(_ context.Context, firstRun time.Time) (time.Time, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.next.IsZero() {
-		d.next = first
+		d.next = firstRun
 	}
-	return d.next, ctx.Err()
+	return d.next, nil
 }
 
-func (d *digestFleet) Advance(ctx context.Context, next time.Time) error {
+func (d *digestFleet) Advance(_ context.Context, next time.Time) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.failingAdvance {
 		d.failingAdvance = false
 		return errors.New("the database is unreachable")
 	}
-	if ctx.Err() == nil && next.After(d.next) {
+	if next.After(d.next) {
 		d.next = next
 	}
-	return ctx.Err()
+	return nil
 }
 
-// start joins a replica on which each digest takes five minutes.
+// start joins a replica on which each digest takes five minutes. Like many jobs, a digest
+// returns nil when it is cancelled.
 func (d *digestFleet) start(name string) *fleet.Fleet[string] {
 	cfg := digestConfig(d, func(ctx context.Context, due time.Time) error {
 		if time.Now().Before(due) {
@@ -103,7 +107,7 @@ func (d *digestFleet) start(name string) *fleet.Fleet[string] {
 		select {
 		case <-time.After(5 * time.Minute):
 		case <-ctx.Done():
-			return ctx.Err()
+			return nil
 		}
 		d.mu.Lock()
 		defer d.mu.Unlock()

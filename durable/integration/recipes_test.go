@@ -110,7 +110,7 @@ func TestRecipeDeletion(t *testing.T) {
 		wantRows(t, db, 1, "Seal the key", "k", epoch)
 		exec(t, db, recipe(t, "Delete erased"), "k")
 		exec(t, db, recipe(t, "Adopt imported"), "k", epoch)
-		exec(t, db, recipe(t, "Delete forgotten"), "k", forgotten)
+		exec(t, db, recipe(t, "Delete forgotten"), "k", epoch, forgotten)
 		wantRows(t, db, entries, "Read the entries", "k")
 	}
 	exec(t, db, `INSERT INTO entry VALUES ('k', 1, 0, 'a', 'imported')`)
