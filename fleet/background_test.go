@@ -69,6 +69,53 @@ func TestBackgroundWorkOnAFullReplica(t *testing.T) {
 	})
 }
 
+func TestBackgroundWorkDoesNotRestartTheIdleTime(t *testing.T) {
+	inWorld(t, 1, 0, onDemand(fleet.Demand{Idle: time.Minute}), func(w *world, all []*replica) {
+		r := all[0]
+		work := func(ctx context.Context, _ *book) error {
+			time.Sleep(2 * time.Second)
+			return ctx.Err()
+		}
+		r.expect("a", 200)
+		time.Sleep(30 * time.Second)
+		w.must(r.Do(fleet.Background(w.Context()), "a", work))
+		time.Sleep(27 * time.Second)
+		if w.total() != 1 {
+			t.Error("the tenant has closed before its idle time was over")
+		}
+		w.must(r.Do(fleet.Background(w.Context()), "a", work)) // the idle time ends during this call
+		time.Sleep(time.Second)
+		if w.total() != 0 {
+			t.Error("the tenant is still open after its idle time and the background work")
+		}
+	})
+}
+
+func TestCallDuringAnIdleClose(t *testing.T) {
+	slowClose := func(c *fleet.Config[*book]) {
+		closeBook := c.Close
+		c.Close = func(b *book) error {
+			time.Sleep(2 * time.Second)
+			return closeBook(b)
+		}
+	}
+	for background, wantOpen := range map[bool]int{true: 0, false: 1} {
+		inWorld(t, 1, 0, onDemand(fleet.Demand{Idle: time.Minute}, slowClose), func(w *world, all []*replica) {
+			ctx := w.Context()
+			if background {
+				ctx = fleet.Background(ctx)
+			}
+			all[0].expect("a", 200)
+			time.Sleep(61 * time.Second)
+			w.must(all[0].Do(ctx, "a", noWork))
+			time.Sleep(10 * time.Second)
+			if w.total() != wantOpen {
+				t.Errorf("after a call with background=%v, %d tenants are open, want %d", background, w.total(), wantOpen)
+			}
+		})
+	}
+}
+
 func TestBackgroundWakesGoLast(t *testing.T) {
 	var order []string
 	inWorld(t, 1, 0, onDemand(fleet.Demand{}, func(c *fleet.Config[*book]) { c.MaxOpening = 1 }, beforeOpen(func(_, tenant string) error {

@@ -86,6 +86,14 @@ func (s *slots) free(tenant string) {
 	s.grant()
 }
 
+// demote gives a taken slot the background status, until the next request promotes it.
+func (r *slot) demote() {
+	if !r.background {
+		r.background = true
+		r.of.background++
+	}
+}
+
 // promote ends a taken slot's background status.
 func (r *slot) promote() {
 	if r.background {

@@ -109,6 +109,9 @@ func (s *Tenants[T]) follow(r *record[T], before lifecycle.Tenant) {
 	if p := r.tenancy; p != nil && before.Reason <= lifecycle.Idle && r.Reason > before.Reason {
 		p.wantClose()
 	}
+	if r.Attempt == lifecycle.Retake && before.Reason == lifecycle.Idle && r.closed.slot != nil {
+		r.closed.slot.demote() // the call that has arrived during the close may be background work
+	}
 	if r.closed != nil && (r.Phase != lifecycle.Releasing || r.Reason == lifecycle.NoReason) { // GiveBack has no reason
 		r.closed.end()
 		r.closed = nil
