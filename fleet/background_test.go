@@ -6,10 +6,12 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"example.com/tenure/fleet"
+	"example.com/tenure/internal/fleet/alarm"
 )
 
 func TestBackgroundJobEvictsNoActiveTenant(t *testing.T) {
@@ -89,6 +91,39 @@ func TestBackgroundWorkDoesNotRestartTheIdleTime(t *testing.T) {
 			t.Error("the tenant is still open after its idle time and the background work")
 		}
 	})
+}
+
+func TestJobDoesNotRestartTheIdleTime(t *testing.T) {
+	for _, delay := range []time.Duration{50 * time.Second, 59 * time.Second} {
+		var due time.Time
+		var started, finished atomic.Bool
+		job := alarm.Job{
+			Run: func(ctx context.Context) error {
+				time.Sleep(2 * time.Second)
+				return ctx.Err()
+			},
+			Done: func(err error) { finished.Store(err == nil) },
+		}
+		inWorld(t, 1, 0, onDemand(fleet.Demand{Idle: time.Minute}, func(c *fleet.Config[*book]) {
+			c.NextAlarm = func(context.Context, *book) (time.Time, error) {
+				if started.Load() {
+					return time.Time{}, nil
+				}
+				return due, nil
+			}
+			c.Alarm = func(ctx context.Context, _ *book) error {
+				started.Store(true)
+				return alarm.StartJob(ctx, job)
+			}
+		}), func(w *world, all []*replica) {
+			due = time.Now().Add(delay)
+			w.must(all[0].Do(w.Context(), "a", noWork))
+			time.Sleep(65 * time.Second)
+			if !finished.Load() || w.total() != 0 {
+				t.Errorf("with a job after %v: finished is %v and %d tenants are open, want true and 0", delay, finished.Load(), w.total())
+			}
+		})
+	}
 }
 
 func TestCallDuringAnIdleClose(t *testing.T) {

@@ -193,12 +193,7 @@ func (c *Request[T]) Leave() {
 	if s := c.tenants; c.background {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		r := s.lookup(c.ctx.tenant)
-		if r.tenancy == c.tenancy && r.Phase == lifecycle.Serving {
-			// If the idle timer has fired during this call, it has started a whole new period.
-			r.tenancy.idle.Reset(s.Demand.Idle - r.idleFor())
-		}
-		s.closeBackground(r)
+		s.closeBackground(s.lookup(c.ctx.tenant))
 	}
 }
 

@@ -136,12 +136,21 @@ func (d *onDemand[T]) checkExists(ctx context.Context, r *record[T], a *attempt[
 	return &refusal{"Exists failed", err}
 }
 
-// closeBackground closes a tenant that only background work has used, once that has
-// ended. The caller holds the lock.
+// closeBackground runs when background work or a wait has ended. It closes a tenant that only
+// background work has used. For any other tenant it corrects the idle timer, which starts a whole
+// new period if it fires during such work. The caller holds the lock.
 func (s *Tenants[T]) closeBackground(r *record[T]) {
-	if p := r.tenancy; r.Phase == lifecycle.Serving && p.slot != nil && p.slot.background && r.waiters.requests == 0 {
-		if _, busy := p.requests.activity(); !busy {
-			s.close(r, lifecycle.Idle)
-		}
+	p := r.tenancy
+	if r.Phase != lifecycle.Serving || p.slot == nil || r.waiters.requests > 0 {
+		return
+	}
+	lastRequest, busy := p.requests.activity()
+	if busy {
+		return
+	}
+	if p.slot.background {
+		s.close(r, lifecycle.Idle)
+	} else {
+		p.idle.Reset(s.Demand.Idle - time.Since(lastRequest))
 	}
 }
