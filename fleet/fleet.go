@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
+	"os"
 	"runtime/debug"
 	"strconv"
 	"sync"
@@ -13,6 +14,7 @@ import (
 
 	"example.com/tenure"
 	"example.com/tenure/holder"
+	"example.com/tenure/internal/chaosenv"
 	"example.com/tenure/internal/fleet/clocks"
 	"example.com/tenure/internal/fleet/local"
 	"example.com/tenure/internal/fleet/planner"
@@ -32,6 +34,8 @@ type Fleet[T any] struct {
 	keys   state.Keys
 	holder *holder.Holder
 	me     string // the owner of all that this replica holds
+
+	chaosName string // the replica's name under jepsen-lite, and otherwise empty
 
 	life         context.Context // ends at Close
 	end          context.CancelCauseFunc
@@ -80,7 +84,7 @@ func Join[T any](ctx context.Context, cfg Config[T]) (*Fleet[T], error) {
 	f := &Fleet[T]{
 		cfg: cfg, keys: state.Keys(cfg.Name), ready: make(chan struct{}),
 		attrs: url.Values{state.AttrProtocol: {state.Protocol}, state.AttrClock: {state.ClockRight}}, reannounce: make(chan struct{}, 1),
-		clock: cmp.Or(extras.Clock, clocks.New(time.Now)),
+		clock: cmp.Or(extras.Clock, clocks.New(time.Now)), chaosName: os.Getenv(chaosenv.Replica),
 	}
 	f.attrs.Set(state.AttrJoined, strconv.FormatInt(time.Now().UnixMilli(), 36))
 	f.attrs.Set(state.AttrClockHost, clocks.Host())

@@ -71,6 +71,9 @@ func PathValue(name string) func(*http.Request) string {
 // the request. For any other status, serve writes the response and returns nil.
 // An unknown tenant gets 404. The client gets the text of [Fleet.ErrorText], never
 // that of the error.
+//
+// In a process that jepsen-lite has started, the responses of serve also have the lease's epoch and
+// the replica's name, in the headers Tenure-Epoch and Jepsen-Lite-Owner.
 func (f *Fleet[T]) Handle(tenant func(*http.Request) string, serve func(w http.ResponseWriter, r *http.Request, t T) error) http.Handler {
 	return f.handler(tenant, func(r *http.Request, x *httpproxy.Exchange) (Outcome, error) {
 		call := Call[T]{Tenant: x.Tenant, Method: r.Pattern, exchange: x, handler: serve}

@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"strconv"
 	"strings"
 	"time"
 
 	"example.com/tenure"
 	"example.com/tenure/holder"
+	"example.com/tenure/internal/chaosenv"
 	"example.com/tenure/internal/fleet/httpproxy"
 	"example.com/tenure/internal/fleet/link"
 	"example.com/tenure/internal/fleet/local"
@@ -62,13 +64,17 @@ type Call[T any] struct {
 	handler  func(http.ResponseWriter, *http.Request, T) error
 }
 
-func (c *Call[T]) serve(ctx context.Context, t T, request *local.Request[T]) error {
+func (c *Call[T]) serve(ctx context.Context, t T, request *local.Request[T], chaosName string) error {
 	if c.exchange == nil {
 		return c.Serve(ctx, t, request.Lease())
 	}
 	return c.exchange.Serve(ctx, request, func(w http.ResponseWriter, r *http.Request) error {
 		if upgrade := r.Header["Upgrade"]; len(upgrade) > 0 && strings.EqualFold(upgrade[0], "websocket") {
 			request.MarkSocket()
+		}
+		if chaosName != "" {
+			w.Header().Set(chaosenv.EpochHeader, strconv.FormatUint(request.Lease().Epoch(), 10))
+			w.Header().Set(chaosenv.OwnerHeader, chaosName)
 		}
 		return c.handler(w, r, t)
 	})
@@ -209,7 +215,7 @@ func (f *Fleet[T]) runHere(ctx context.Context, q *local.Query, c Call[T]) (Outc
 	if err != nil {
 		return NotExecuted, err
 	}
-	err = request.Run(func(ctx context.Context, t T) error { return c.serve(ctx, t, request) })
+	err = request.Run(func(ctx context.Context, t T) error { return c.serve(ctx, t, request, f.chaosName) })
 	if err != nil && c.repeats(request, err) {
 		if c.exchange.Forwarded && !errors.Is(err, local.ErrMoved) {
 			// The sender stops waiting for a replica whose leases expire, so this one declines now.

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"sync"
 
+	"example.com/tenure/internal/chaosenv"
 	"example.com/tenure/internal/freeport"
 	"example.com/tenure/internal/procs"
 	"example.com/tenure/jepsen-lite/child"
@@ -135,7 +136,8 @@ type Peer struct {
 // replica's process group. On Linux a replica exits with the harness, even if that is killed.
 type Processes struct {
 	// Command returns a new command for each start of a replica. Unless it sets
-	// Stdout or Stderr, its output goes to the replica's Log.
+	// Stdout or Stderr, its output goes to the replica's Log. Start adds the variable
+	// JEPSEN_LITE_REPLICA, with which a service on Tenure reports its epochs and owners.
 	Command func(r Replica) *exec.Cmd
 
 	mu      sync.Mutex
@@ -150,6 +152,7 @@ func (p *Processes) Start(_ context.Context, r Replica) error {
 		return fmt.Errorf("%s is already running", r.Name)
 	}
 	cmd := p.Command(r)
+	cmd.Env = append(cmd.Environ(), chaosenv.Replica+"="+r.Name)
 	if cmd.Stdout == nil && cmd.Stderr == nil {
 		log, err := os.OpenFile(r.Log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 		if err != nil {

@@ -1,0 +1,17 @@
+// Package chaosenv names the environment variables that jepsen-lite sets for a replica, and the
+// headers with which the replica responds. The two programs can be of different releases, so the
+// names must not change.
+package chaosenv
+
+const (
+	// Replica is the variable with the replica's name in the run, such as r1. If it is set, a
+	// fleet adds EpochHeader and OwnerHeader to the responses of its tenants.
+	Replica = "JEPSEN_LITE_REPLICA"
+	// Configured is the variable that is set if the TENURE_ variables come from the flag --tenure.
+	Configured = "JEPSEN_LITE_TENURE"
+
+	// EpochHeader has the epoch of the lease under which a request ran.
+	EpochHeader = "Tenure-Epoch"
+	// OwnerHeader has the value of Replica in the process that held that lease.
+	OwnerHeader = "Jepsen-Lite-Owner"
+)
