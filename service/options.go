@@ -161,6 +161,7 @@ func (o Options) resolve(name string) (Options, error) {
 	o.ShutdownTimeout = cmp.Or(o.ShutdownTimeout, defaultShutdownTimeout)
 	for _, step := range []func() error{
 		func() error { return cmp.Or(o.variableErr, checkName(name), checkID("--id", o.ID)) },
+		o.resolveChaosTest,
 		o.checkDurations,
 		o.checkLimits,
 		func() error { return o.resolveTLS(name) },
