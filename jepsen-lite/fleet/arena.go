@@ -195,8 +195,13 @@ func (a *Arena) Close() error {
 	}
 	kills.Wait()
 	a.fleet.fail(nil)
-	for _, r := range a.fleet.replicas {
-		a.fleet.unwatch(r)
+	exitReported := false
+	for i, r := range a.fleet.replicas {
+		exited := a.fleet.unwatch(r).exit != nil && failed[i] != nil
+		if exited && exitReported { // Replicas that fail to start usually all fail alike.
+			failed[i] = nil
+		}
+		exitReported = exitReported || exited
 	}
 	a.fleet.asking.Wait()
 	a.workload.close()
