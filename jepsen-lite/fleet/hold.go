@@ -58,6 +58,7 @@ type holdRecord struct {
 	certain   bool
 	at        []string
 	unsuited  error // why no way applied
+	readable  bool  // a relay to a store has recognized a write
 	unrelayed bool  // no replica's writes wait for a server behind a relay
 	first     way   // the way to try first
 }
@@ -67,6 +68,7 @@ func (r *holdRecord) add(h hold) {
 		r.succeeded, r.failed = make(map[way]bool), make(map[way]error)
 	}
 	r.count++
+	r.readable = r.readable || h.way == inRelay && h.certain
 	switch {
 	case errors.Is(h.err, errors.ErrUnsupported):
 		r.unsuited = h.err
@@ -201,6 +203,9 @@ func (t *attempt) holdInRelay(ctx context.Context, w way, forwarders []Replica) 
 	case plan.Crash:
 		writers.awaitSteady(ctx, t.ttl) // after its reset, the owner may first have to reconnect and reopen the keys
 		tr = t.trapCommits(requests)
+		if t.aimer.holds.readable { // The steady writes may all have been forwarded to other owners.
+			until(ctx, t.ttl, tr.holdsWrite)
+		}
 	default:
 		tr = t.trapFromWrite(requests)
 	}
@@ -224,6 +229,10 @@ func (t *attempt) holdInRelay(ctx context.Context, w way, forwarders []Replica) 
 	nemesis.Sleep(ctx, underWay)
 	h.conns, h.keys = tr.caught()
 	h.certain = len(h.keys) > 0
+	if t.scenario == plan.Crash && t.aimer.holds.readable && !h.certain {
+		h.err = fmt.Errorf("the owner sent no write to %s", strings.Join(h.at, " or "))
+		return h, h.release(ctx)
+	}
 	return h, nil
 }
 

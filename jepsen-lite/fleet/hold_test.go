@@ -173,3 +173,23 @@ func TestHoldMovesOnFromAReplicaThatOnlyForwards(t *testing.T) {
 		t.Errorf("got %+v, %v at %s after the step %q; want a certain hold at r1", h, err, try.victim.Name, last())
 	}
 }
+
+// A reopener talks to its store, but never gets as far as a write's value.
+type reopener struct{ *stepper }
+
+func (s reopener) Write(ctx context.Context, r Replica, key string, _ uint64) (Ack, error) {
+	return s.stepper.Write(ctx, r, key, 0)
+}
+
+func TestCrashThatHoldsNoWriteHasMissedItsStep(t *testing.T) {
+	try, _ := relayedAttempt(t, "db")
+	try.cfg.Adapter = reopener{try.cfg.Adapter.(*stepper)}
+	try.scenario = plan.Crash
+	try.ttl = 200 * time.Millisecond
+	try.aimer.holds.add(hold{way: inRelay, certain: true})
+	h, err := try.holdInRelay(t.Context(), inRelay, nil)
+	try.aimer.steps.add(plan.Crash, h.err)
+	if err != nil || !try.aimer.steps.needsAnotherTry(plan.Crash) {
+		t.Errorf("got %+v, %v; want another try", h, err)
+	}
+}

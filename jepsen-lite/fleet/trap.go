@@ -170,6 +170,11 @@ func (tr *trap) caught() (conns, keys []string) {
 	return slices.Clone(tr.held), nil
 }
 
+func (tr *trap) holdsWrite() bool {
+	_, keys := tr.caught()
+	return len(keys) > 0
+}
+
 // closeWithin waits up to limit for a write to close the trap, and then closes it anyway.
 func (tr *trap) closeWithin(ctx context.Context, limit time.Duration) {
 	select {
