@@ -41,6 +41,7 @@ type attempt struct {
 	held     hold              // of the paused victim's write
 	streams  []*stream
 	heals    []nemesis.Heal
+	restarts []nemesis.Heal // the heals of kills
 }
 
 // newAttempt returns an attempt without a victim.
@@ -310,7 +311,12 @@ func (t *attempt) inject(ctx context.Context, f plan.Fault) (nemesis.Heal, error
 	if err != nil {
 		return nil, fmt.Errorf("%s of %s: %w", f.Kind, f.Targets, err)
 	}
-	return t.healOnce(id, undo), nil
+	if f.Kind != plan.KillHolder {
+		return t.healOnce(id, undo), nil
+	}
+	restart := t.recordedOnce(id, undo)
+	t.restarts = append(t.restarts, restart)
+	return restart, nil
 }
 
 // hold is inject for a pause. Unlike a random pause, it sends no probe and queues no writes.
@@ -335,8 +341,15 @@ func (t *attempt) record(kind string, targets []string) (id uint64) {
 }
 
 func (t *attempt) healOnce(id uint64, undo nemesis.Heal) nemesis.Heal {
+	heal := t.recordedOnce(id, undo)
+	t.heals = append(t.heals, heal)
+	return heal
+}
+
+// recordedOnce returns a function whose first call ends a fault and records that.
+func (t *attempt) recordedOnce(id uint64, undo nemesis.Heal) nemesis.Heal {
 	healed := false
-	heal := func(ctx context.Context) error {
+	return func(ctx context.Context) error {
 		if healed {
 			return nil
 		}
@@ -344,8 +357,6 @@ func (t *attempt) healOnce(id uint64, undo nemesis.Heal) nemesis.Heal {
 		defer t.target.Record(history.Event{Kind: history.Heal, ID: id})
 		return undo(ctx)
 	}
-	t.heals = append(t.heals, heal)
-	return heal
 }
 
 func (t *attempt) stopStreams() {
@@ -354,8 +365,10 @@ func (t *attempt) stopStreams() {
 	}
 }
 
+// healAll ends the remaining faults. Restarts come last, because they wait for replicas that may need
+// their servers and peers to start.
 func (t *attempt) healAll(ctx context.Context) (err error) {
-	for _, heal := range slices.Backward(t.heals) {
+	for _, heal := range slices.Backward(slices.Concat(t.restarts, t.heals)) {
 		err = errors.Join(err, heal(ctx))
 	}
 	return err

@@ -40,11 +40,20 @@ func (l *faultLog) disturb(replica string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, f := range l.active {
-		if f.F != plan.Slow && !slices.Contains(f.Targets, replica) {
+		slight := f.F == plan.Slow && f.Msg != "" // A scenario adds only milliseconds.
+		startsIt := f.F != plan.PauseHolder && slices.Contains(f.Targets, replica)
+		if !slight && !startsIt {
 			return true
 		}
 	}
 	return false
+}
+
+// overlap reports whether several faults are active.
+func (l *faultLog) overlap() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return len(l.active) > 1
 }
 
 // blocks reports whether the fault keeps messages from arriving. Other faults delay them at most.

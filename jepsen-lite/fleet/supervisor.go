@@ -52,6 +52,7 @@ type supervisor struct {
 	servers     []Replica                      // describe those of [Config.Servers] that have been started
 	created     int                            // the number of replicas that the fleet has had
 	asking      sync.WaitGroup                 // requests that nobody waits for
+	blaming     sync.Mutex                     // lets only the first replica that cannot start show its log
 
 	formed    atomic.Bool // the first replicas have become ready
 	allListen atomic.Bool // a replica that runs also listens
@@ -217,8 +218,13 @@ func (s *supervisor) launch(ctx context.Context, r Replica) error {
 		s.cancelRequests(m)
 	}
 	s.beforeStart(r)
+	hindered := s.faults.disturb(r.Name)
 	err := s.cfg.Adapter.Start(ctx, r)
 	if err != nil && s.faults.any() && ctx.Err() == nil && !isForkError(err) {
+		if hindered || s.faults.disturb(r.Name) {
+			return s.conclude(history.Event{Kind: history.Note, F: history.Inconclusive, Msg: fmt.Sprintf(
+				"%s did not start during another fault (%v): let the adapter's Start return without waiting for servers or peers", r.Name, err)})
+		}
 		return s.cannotStart(r, fmt.Sprintf("did not start again (%v)", err))
 	}
 	if err != nil {
@@ -257,7 +263,11 @@ func (s *supervisor) conclude(e history.Event) error {
 
 // cannotStart ends the run with a violation, because a replica has not returned after a fault.
 func (s *supervisor) cannotStart(r Replica, problem string) error {
-	s.showLogs(r)
+	s.blaming.Lock()
+	defer s.blaming.Unlock()
+	if s.alive.Err() == nil {
+		s.showLogs(r)
+	}
 	return s.conclude(history.Event{Kind: history.Breach, Node: r.Name, Msg: problem + ": see " + r.Log})
 }
 

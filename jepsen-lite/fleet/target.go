@@ -34,7 +34,7 @@ type target struct {
 	tap       func(from, to string, see func(conn string, data []byte)) (stop func()) // the relays' Intercept
 	mu        sync.Mutex
 	paused    map[string]bool
-	silent    map[string]bool // it did not listen either before it was killed
+	silent    map[string]bool // it need not listen after its restart
 }
 
 func newTarget(a *Arena) *target {
@@ -47,6 +47,9 @@ func newTarget(a *Arena) *target {
 }
 
 // Start starts a replica again, and waits until it listens where it did before.
+//
+// If another fault than the kill was active during a wait that fails, the replica may have needed a server
+// or a peer. The run then continues, and [supervisor.awaitReady] checks the replica when no fault is active.
 func (s *target) Start(ctx context.Context, name string) error {
 	r := s.fleet.named(name)
 	if err := s.fleet.start(ctx, r); err != nil {
@@ -54,12 +57,16 @@ func (s *target) Start(ctx context.Context, name string) error {
 	}
 	waiting, cancel := context.WithTimeout(ctx, s.cfg.Start)
 	defer cancel()
-	for !s.is(s.silent, name) && !listens(waiting, r) {
-		if !nemesis.Sleep(waiting, retryWait) && ctx.Err() == nil {
-			return s.fleet.cannotStart(r, fmt.Sprintf("does not listen at %s within %v of its restart", r.Listen[0], s.cfg.Start))
-		} else if ctx.Err() != nil {
-			return nil // all ends
+	hindered := false
+	for ctx.Err() == nil && !s.is(s.silent, name) && !listens(waiting, r) {
+		hindered = hindered || s.fleet.faults.overlap()
+		if nemesis.Sleep(waiting, retryWait) || ctx.Err() != nil {
+			continue
 		}
+		if !hindered {
+			return s.fleet.cannotStart(r, fmt.Sprintf("does not listen at %s within %v of its restart", r.Listen[0], s.cfg.Start))
+		}
+		s.set(s.silent, name, true)
 	}
 	return nil
 }
