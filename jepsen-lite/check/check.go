@@ -48,7 +48,7 @@ type Violation struct {
 type Finding struct {
 	Checker    string        `json:"checker"`
 	Verdict    Verdict       `json:"verdict"`
-	Reason     string        `json:"reason,omitempty"` // of unknown and skipped
+	Reason     string        `json:"reason,omitempty"` // of unknown and skipped; otherwise a line for each excused overlap of jobs
 	Looked     int           `json:"looked"`           // how many things it judged
 	Violations []Violation   `json:"violations,omitempty"`
 	More       int           `json:"more,omitempty"` // violations beyond those told

@@ -93,6 +93,9 @@ func describeFault(s history.Span) string {
 	if s.Event.F == "clock" {
 		text += fmt.Sprintf(", at %v times true time", s.Event.Rate)
 	}
+	if s.Event.F == history.Stall {
+		text += " (not injected: the busy machine delayed a process)"
+	}
 	if s.Event.Msg != "" {
 		text += ": " + s.Event.Msg
 	}

@@ -87,19 +87,30 @@ func (j job) near(s history.Span, ttl time.Duration) bool {
 	return s.From <= j.end.T && j.start.T-s.To <= ttl/2
 }
 
+// medianLength returns how long a job usually works. Unlike the shortest length, it does not change
+// when a shutdown or an error ends a few jobs early.
+func medianLength(jobs []job) time.Duration {
+	var lengths []time.Duration
+	for _, j := range jobs {
+		lengths = append(lengths, j.end.T-j.start.Sent)
+	}
+	slices.Sort(lengths)
+	return lengths[(len(lengths)-1)/2]
+}
+
 // limitDisturbedJobs removes the time that a fault may have put between a job's work and its last line,
-// which can follow the release of the lock. It assumes that each job works as long as the run's shortest one.
-func limitDisturbedJobs(h *history.History, jobs []job, shortest time.Duration) {
+// which can follow the release of the lock. It assumes that each job works as long as the run's median one.
+func limitDisturbedJobs(h *history.History, jobs []job, median time.Duration) {
 	for _, s := range h.Faults {
 		for i, j := range jobs {
-			earliestEnd := j.start.Sent + shortest
+			usualEnd := j.start.Sent + median
 			switch {
-			case j.heldBy(s) && s.From+history.ShortestOverlap < earliestEnd: // its lock lasts half a TTL without a renewal
+			case j.heldBy(s) && s.From+history.ShortestOverlap < usualEnd: // its lock lasts half a TTL without a renewal
 				jobs[i].until = min(j.until, s.To, j.start.Sent+h.Terms.TTL/2)
 			case j.heldBy(s): // it may have released its lock before the pause
 				jobs[i].until = j.start.T
 			case j.delayedBy(s, h.Terms.TTL):
-				jobs[i].until = min(j.until, max(s.From, earliestEnd))
+				jobs[i].until = min(j.until, max(s.From, usualEnd))
 			}
 		}
 	}
@@ -112,17 +123,16 @@ func (f *Finding) overlappingJobs(h *history.History, lines []*history.Event) {
 	})
 	if len(jobs) < 2 {
 		f.unknown("fewer than two jobs printed their start and their end without being disturbed")
-	}
-	shortest := h.Last()
-	for _, j := range jobs {
-		shortest = min(shortest, j.end.T-j.start.Sent)
-	}
-	limitDisturbedJobs(h, jobs, shortest)
-	overlaps := provenOverlaps(h, jobs)
-	if overlaps == nil {
 		return
 	}
-	if explainedByLoad(h, jobs, shortest) {
+	median := medianLength(jobs)
+	limitDisturbedJobs(h, jobs, median)
+	overlaps := provenOverlaps(h, jobs)
+	if overlaps == nil {
+		f.Reason = excusedOverlaps(h, finishedJobs(lines))
+		return
+	}
+	if explainedByLoad(h, jobs, median) {
 		f.unknown("jobs seem to overlap, but the overloaded machine may have delayed the lines at their ends")
 		return
 	}
@@ -149,13 +159,13 @@ func (f *Finding) overlappingJobs(h *history.History, lines []*history.Event) {
 }
 
 // explainedByLoad reports whether the machine was overloaded, and late last lines could cause all overlaps. It shortens the jobs.
-func explainedByLoad(h *history.History, jobs []job, shortest time.Duration) bool {
+func explainedByLoad(h *history.History, jobs []job, median time.Duration) bool {
 	if !slices.ContainsFunc(h.Events, func(e history.Event) bool { return e.Kind == history.Note && e.F == history.Overloaded }) {
 		return false
 	}
 	for i, j := range jobs {
 		if j.until == j.end.Sent {
-			jobs[i].until = min(j.until, max(j.start.Sent+shortest, j.until-delayUnderLoad))
+			jobs[i].until = min(j.until, max(j.start.Sent+median, j.until-delayUnderLoad))
 		}
 	}
 	return provenOverlaps(h, jobs) == nil

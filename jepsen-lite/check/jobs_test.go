@@ -57,6 +57,7 @@ func TestJobs(t *testing.T) {
 		return func(l *workLog) {
 			l.job("r1", 100, 4100)
 			l.job("r2", 4100, 8100)
+			l.job("r3", 9000, 9150) // One short job must change nothing.
 			l.job("r1", 20000, 24000)
 			l.job("r2", 22000, 26000)
 			l.faultAt(kind, target, from, to)
@@ -121,9 +122,9 @@ func TestDelayedReleaseIsNoOverlap(t *testing.T) {
 // r1 resumes a late job at 20.03 s, while a pause holds the job of r2 open. Then a third job starts.
 func TestHeldJob(t *testing.T) {
 	for name, c := range map[string]struct {
-		third           string
-		start, shortest time.Duration
-		held, want      string
+		third        string
+		start, usual time.Duration
+		held, want   string
 	}{
 		"the lock was released":           {"r3", 20100, 300, "r2-20000", "K4"},
 		"the late replica takes it again": {"r1", 20300, 300, "r2-20000", "K4"},
@@ -134,8 +135,10 @@ func TestHeldJob(t *testing.T) {
 		"an ordinary pause":               {"r3", 20100, 300, "", "valid"},
 	} {
 		l := new(workLog)
-		l.turns(0, 0)
-		l.job("r3", 15000, 15000+c.shortest)
+		for from := time.Duration(1000); from < 10000; from += 1000 {
+			l.job("r3", from, from+c.usual)
+		}
+		l.job("r3", 15000, 15020) // One short job must change nothing.
 		l.job("r1", 18000, 20050)
 		l.faultAt("pause-holder", "r1", 18020, 20030)
 		l.job("r2", 20000, 22010)
@@ -156,6 +159,7 @@ func TestOverloadCanExplainALateEnd(t *testing.T) {
 		l := new(workLog)
 		l.Events = append(l.Events, history.Event{Kind: history.Note, F: history.Overloaded, Msg: "overloaded"})
 		l.turns(0, 0)
+		l.job("r3", 15000, 15020) // One short job must change nothing.
 		l.job("r1", 20000, c.firstEnd)
 		l.job("r2", c.secondStart, c.secondStart+300)
 		if j := l.judge(history.Terms{Done: true}); outcome(j) != c.want {
@@ -196,6 +200,32 @@ func TestOverloadExplainsOnlyAnUnknownVerdict(t *testing.T) {
 		}
 		if j := l.judge(history.Terms{Done: true}); j.Verdict != want || slices.Contains(j.Reasons, "overloaded") != (want == check.Unknown) {
 			t.Errorf("got %s for %q, want %s", j.Verdict, j.Reasons, want)
+		}
+	}
+}
+
+func TestExcusedOverlapHasItsReason(t *testing.T) {
+	for _, c := range []struct {
+		kind, target string
+		from, to     time.Duration
+		want         string
+	}{
+		{"pause-holder", "r1", 20100, 23900, "a pause hit the job of r1"},
+		{"kill-holder", "r1", 20100, 23900, "a kill hit the job of r1"},
+		{"pause-holder", "r2", 19000, 22030, "r2 may have got its lock late (pause)"},
+		{"partition", "db>r2", 19000, 21990, "r2 may have got its lock late (partition)"},
+		{"partition", "r1>db", 20100, 23900, "r1 may have printed its end late (partition)"},
+		{history.Stall, "", 22000, 23900, "the machine stalled"},
+	} {
+		l := new(workLog)
+		l.turns(3, 50)
+		l.job("r1", 20000, 24000)
+		l.job("r2", 22000, 22500)
+		l.faultAt(c.kind, c.target, c.from, c.to)
+		j := l.judge(history.Terms{Done: true})
+		work := j.Findings[len(j.Findings)-1]
+		if j.Verdict != check.Valid || work.Reason != "r1 and r2 overlapped for 0.5s at 22.0s: "+c.want {
+			t.Errorf("%+v: got %s with %q", c, j.Verdict, work.Reason)
 		}
 	}
 }

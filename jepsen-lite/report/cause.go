@@ -14,7 +14,7 @@ import (
 
 // Each likely cause has a line for the mistake, and a line for its fix.
 const (
-	ownDeadline = "\nStop within one TTL of sending the last successful renewal."
+	ownDeadline = "\nStop within one TTL of sending the last successful renewal,\nor when the lock's context is cancelled."
 	noResponse  = "the old owner kept working while its renewals got no response." + ownDeadline
 	lostSession = "the old owner kept working after its connection broke.\nStop at your own deadline. If the lock has no TTL, fence each write."
 	forgotten   = "the server lost the lock or other data, as in a restart.\nMake it durable. Redis needs --appendonly yes --appendfsync always."

@@ -95,6 +95,10 @@ func (d *diagnoser) diagnose(v check.Violation) diagnosis {
 		out.began = out.at
 		out.fault = d.suspectAt(out.at)
 	}
+	if out.cause == lateResponse { // A scenario may have killed the successor since it hit the old owner.
+		late := out.requests[0]
+		out.fault = d.suspectAt(out.at, cmp.Or(late.Complete.Owner, late.Invoke.Node))
+	}
 	if out.fault != nil && out.fault.Event.F == plan.ServerRestart && slices.Contains(forgetfulRules, v.Rule) {
 		out.cause = forgotten
 	}

@@ -24,14 +24,14 @@ func (r *Report) summary() []string {
 	switch r.Judgement.Verdict {
 	case check.Violated:
 		main := r.mainDiagnoses(r.violations())
-		return slices.Concat([]string{"VIOLATION: " + main[0].what + seed}, r.explain(main[0], main[1:]), r.observations())
+		return slices.Concat([]string{"VIOLATION: " + main[0].what + seed}, r.explain(main[0], main[1:]), r.excusedOverlaps(), r.observations())
 	case check.Unknown:
 		reasons := slices.Concat(r.Judgement.Reasons, insertEarly(r.notes(history.NotAchieved), r.lastErrors()))
 		lines := append([]string{"UNKNOWN: no violation was found, but the run did not test enough" + seed}, indent("", reasons)...)
 		if len(r.notes(history.Inconclusive)) > 0 && len(r.history.Ops) > 0 { // these say why a fault has missed
 			lines = append(lines, indent("not tested: ", r.notes(history.Untested))...)
 		}
-		return append(lines, r.observations()...)
+		return slices.Concat(lines, r.excusedOverlaps(), r.observations())
 	}
 	unit := "operations"
 	if r.isWorker() {
@@ -41,7 +41,8 @@ func (r *Report) summary() []string {
 	if r.isFleet() && r.history.Terms.Coverage[check.AimedTakeovers] == 0 {
 		lines = append(lines, "  the plan required no takeover: that needs two replicas, and pauses or kills")
 	}
-	return append(lines, insertEarly(r.observations(), indent("not tested: ", r.untested()))...)
+	notes := insertEarly(r.observations(), indent("not tested: ", r.untested()))
+	return append(lines, insertEarly(r.excusedOverlaps(), notes)...)
 }
 
 // fullSummary is the summary in the report's files.

@@ -72,7 +72,8 @@ func TestShortOverlapHidesNoOther(t *testing.T) {
 	expectAll(t, summary, `VIOLATION: r1 and r2 both worked for at least 2.5s (seed 0)
   while:    r2 could not reach db (late-renewal)
   likely:   r2 kept working while its renewals got no response.
-            Stop within one TTL of sending the last successful renewal.
+            Stop within one TTL of sending the last successful renewal,
+            or when the lock's context is cancelled.
   overlaps: 3.0s after crash, 2.5s after late-renewal
             0.5s after late-write
 `)
@@ -241,4 +242,33 @@ func TestTheFirstOverlapKeepsItsTime(t *testing.T) {
 	if err != nil || !strings.Contains(text.String(), "first seen at 8.97s, which is 2026-12-31 07:00:03.248 Z\n") {
 		t.Errorf("got %v and:\n%s", err, &text)
 	}
+}
+
+func TestValidVerdictListsExcusedOverlaps(t *testing.T) {
+	s := newWorker()
+	s.done = true
+	s.fault(1100, 3000, "pause-holder", "late-write", "r1")
+	s.job(1000, 3100, "r1", "a")
+	s.job(2000, 2300, "r2", "b")
+	s.job(2300, 2900, "r2", "c")
+	s.fault(5000, 7000, "pause-holder", "overlap", "r3")
+	s.job(6900, 7400, "r2", "d")
+	s.job(7000, 7500, "r3", "e")
+	r := s.report(t, nil)
+	summary, _ := summaryOf(t, r)
+	const want = `  excused: r2 and r3 overlapped for 0.4s at 7.0s: r3 may have got its lock late (pause)
+  excused: r1 and r2 overlapped for 0.6s at 2.3s: a pause hit the job of r1
+  report:`
+	expectAll(t, summary, "VALID: ", want)
+	expectAll(t, pageOf(t, r), "excused: r2 and r3")
+}
+
+func TestLateResponseNamesTheFaultOfTheOldOwner(t *testing.T) {
+	s := paused()
+	s.write(10, 20, "r1", 1, 1)
+	s.write(2500, 2510, "r2", 2, 2)
+	s.fault(2900, 3500, "kill-holder", "late-write", "r2 r3")
+	s.write(2950, 3010, "r1", 1, 3)
+	summary, _ := summaryOf(t, s.report(t, nil))
+	expectAll(t, summary, "served by two owners", "after:    r1 was paused")
 }

@@ -69,6 +69,16 @@ func (r *Report) longestOverlaps() (lines []string) {
 	return lines
 }
 
+// excusedOverlaps lists the overlaps of jobs that are no violation, each with its reason.
+func (r *Report) excusedOverlaps() (lines []string) {
+	for _, f := range r.Judgement.Findings {
+		if f.Reason != "" && (f.Verdict == check.Valid || f.Verdict == check.Violated) && f.Checker == "work" {
+			lines = indent("excused: ", strings.Split(f.Reason, "\n"))
+		}
+	}
+	return lines
+}
+
 // quoteLines is [diagnoser.symptom] for a worker.
 func (d *diagnoser) quoteLines(v check.Violation) diagnosis {
 	out := diagnosis{what: v.Sentence, how: v.Amount}
