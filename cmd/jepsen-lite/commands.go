@@ -53,7 +53,7 @@ func selectsReplica(flag, template string) error {
 // has quotes around the placeholder.
 func (s *replicas) shell(ctx context.Context, template string, r jepsenlite.Replica) *exec.Cmd {
 	values := variablesOf(r, s.ttl)
-	words, env := maps.Clone(values), os.Environ()
+	words, env := maps.Clone(values), s.inherited()
 	for name, value := range values {
 		if input.ShellQuote(value) != value {
 			variable := fmt.Sprint("JEPSEN_LITE_VALUE_", len(env))

@@ -54,6 +54,7 @@ type httpClient struct {
 	// epoch and owner a header's name.
 	epoch, owner, values string
 	needsEpoch           bool // --epoch was given
+	needsOwner           bool // --owner was given
 	patient              bool // --start-timeout was given, and also applies to rejected requests
 
 	env     variables           // the {env:NAME} of headers
@@ -188,7 +189,7 @@ func (c *httpClient) missingField() error {
 	switch _, _, reported := c.evidence.state(""); {
 	case c.needsEpoch && reported.Epoch == 0:
 		return fmt.Errorf("no response has an epoch in --epoch %s", c.epoch)
-	case c.owner != "" && reported.Owner == "":
+	case c.needsOwner && reported.Owner == "":
 		return fmt.Errorf("no response has an owner in --owner %s", c.owner)
 	}
 	return nil

@@ -51,6 +51,10 @@ func runIfKeeper() {
 	shell := exec.Command("sh", "-c", script)
 	shell.Stdout, shell.Stderr = os.Stdout, os.Stderr
 	shell.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	if err := dropRoot(shell); err != nil {
+		fmt.Fprintf(os.Stderr, "the server refuses to run as root, and cannot run as the user nobody: %v: run jepsen-lite as another user\n", err)
+		os.Exit(exitCrashed)
+	}
 	if err := shell.Start(); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(exitCrashed)

@@ -45,10 +45,13 @@ func TestExitCodes(t *testing.T) {
 	}
 }
 
+// programs are the commands that the tests can execute.
+var programs = map[string]func(){"jepsen-lite": main, "test-server": testServer}
+
 func TestMain(m *testing.M) {
 	runIfKeeper()
 	_ = flag.Set("test.parallel", "6") // the runs mostly sleep; the command line overrides this
-	testscript.Main(m, map[string]func(){"jepsen-lite": main, "test-server": testServer})
+	testscript.Main(m, programs)
 }
 
 // testServer listens on the address in its first argument, and prints its process ID. With a second

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -31,6 +32,8 @@ type replicas struct {
 	upgradeCommand string // the template of a shell command that starts the new release
 	signal         string
 	ttl            time.Duration
+	tenure         bool // --tenure was given
+	tookSettings   bool // a replica has listened at an address that --tenure has set
 
 	// The templates of shell commands that replace signals, for replicas in containers.
 	killCommand, stopCommand, pauseCommand, resumeCommand string
@@ -55,6 +58,10 @@ func (s *replicas) Start(_ context.Context, r jepsenlite.Replica) error {
 	}
 	defer log.Close() // the process has its own descriptor
 	cmd := s.startCommand(r)
+	v := variablesOf(r, s.ttl)
+	for _, setting := range s.settings() {
+		cmd.Env = append(cmd.Env, v.expand(setting))
+	}
 	cmd.Stdout, cmd.Stderr = log, log
 	s.starting.Lock()
 	defer s.starting.Unlock()
@@ -75,7 +82,9 @@ func (s *replicas) startCommand(r jepsenlite.Replica) *exec.Cmd {
 	for i, arg := range s.command {
 		args[i] = v.expand(arg)
 	}
-	return exec.Command(args[0], args[1:]...)
+	cmd := exec.Command(args[0], args[1:]...)
+	cmd.Env = s.inherited()
+	return cmd
 }
 
 // Exited implements [jepsenlite.Watcher]. Only with --kill can a replica run in the background.
@@ -111,15 +120,30 @@ func (s gracefulService) Terminate(ctx context.Context, r jepsenlite.Replica) er
 	}
 }
 
-// withLogs adds the end of each replica's log to the error of a run that did not finish.
+// digits matches what differs between the logs of replicas that fail alike: times, ports and names.
+var digits = regexp.MustCompile(`\d+`)
+
+// withLogs adds logs to the error of a run that did not finish. If the error refers to one replica's
+// log, it adds only that log. Otherwise it adds one of each group of similar logs.
 func (s *replicas) withLogs(err error) error {
 	var logs []string
 	for name, p := range s.running.Range {
-		if lines := procs.LastLines(p.(*replica).log); lines != "" {
-			logs = append(logs, fmt.Sprintf("the log of %s ends with:\n%s", name, lines))
+		path := p.(*replica).log
+		excerpt := procs.LastLines(path)
+		if excerpt != "" {
+			excerpt = fmt.Sprintf("the log of %s ends with:\n%s", name, excerpt)
 		}
+		if strings.Contains(err.Error(), path) {
+			logs = []string{excerpt}
+			break
+		}
+		logs = append(logs, excerpt)
 	}
 	slices.Sort(logs)
+	logs = slices.CompactFunc(logs, func(a, b string) bool { return digits.ReplaceAllString(a, "") == digits.ReplaceAllString(b, "") })
+	if s.tenure && !s.tookSettings && len(logs) > 0 {
+		logs = append(logs, "note: "+tenureAdvice+"\n")
+	}
 	return shownError{err, strings.Join(logs, "")}
 }
 

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"example.com/tenure/internal/chaosenv"
 	"example.com/tenure/internal/input"
 	jepsenlite "example.com/tenure/jepsen-lite"
 	"example.com/tenure/jepsen-lite/history"
@@ -34,7 +35,7 @@ func (s *service) declareRequestFlags(flags *flag.FlagSet) *requestFlags {
 	durationVar(flags, &c.Delay, "delay", 0)
 	flags.Func("refused", "", s.addRefused)
 	flags.StringVar(&f.readBody, "read-body", "", "")
-	flags.StringVar(&s.epoch, "epoch", "Tenure-Epoch", "")
+	flags.StringVar(&s.epoch, "epoch", chaosenv.EpochHeader, "")
 	flags.StringVar(&s.owner, "owner", "", "")
 	flags.StringVar(&s.values, "values", "", "")
 	flags.IntVar(&c.Rate, "rate", 0, "")
@@ -54,6 +55,10 @@ func (f *requestFlags) configure(s *service, given map[string]bool) (err error) 
 		c.Keys = f.keys
 	}
 	s.needsEpoch = given["epoch"] && s.epoch != ""
+	s.needsOwner = s.owner != ""
+	if !given["owner"] && strings.EqualFold(s.epoch, chaosenv.EpochHeader) { // Another epoch need not be that owner's.
+		s.owner = chaosenv.OwnerHeader
+	}
 	c.Model, err = input.Choice("--model", c.Model, history.Models()...)
 	if err != nil {
 		return err
@@ -78,6 +83,8 @@ func (f *requestFlags) configure(s *service, given map[string]bool) (err error) 
 		return errors.New("--write or --body must contain {value}, unless --model is counter")
 	case !slices.Contains(used, "key") && len(c.Keys) != 1:
 		return errors.New("--write or --body must contain {key}, unless --keys has one key")
+	case s.tenure: // The environment has the address.
+		return nil
 	}
 	return selectsReplica("--upgrade", s.upgradeCommand) // the new release needs its address
 }

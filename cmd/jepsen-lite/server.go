@@ -28,6 +28,8 @@ var serverPlaceholder = regexp.MustCompile(`^((addr|port)\d?|name|dir|ttl|ttl_ms
 type server struct {
 	command string
 	service *service
+	preset  *preset // nil for a command of the user's own
+	bin     string  // the directory of the preset's programs
 
 	keeper  io.WriteCloser // the standard input of the keeper; nil before the first start
 	exited  <-chan struct{}
@@ -35,16 +37,25 @@ type server struct {
 }
 
 // addServer parses the value of --server.
-func (s *service) addServer(text string) error {
+func (s *service) addServer(text string) (err error) {
 	name, command, _ := strings.Cut(text, "=")
+	var bin string
+	known := presets[strings.TrimSpace(command)]
+	if known != nil {
+		command = known.command
+		bin, err = known.locate()
+		if err != nil {
+			return err
+		}
+	}
 	used := placeholders(command)
 	if !slices.Contains(used, "port") && !slices.Contains(used, "addr") {
-		return errors.New("must be NAME=COMMAND, and the command must listen on {port} or {addr}, as in 'db=redis-server --port {port} --dir {dir}'")
+		return errors.New("must be NAME=COMMAND, and the command must listen on {port} or {addr}, as in 'db=redis-server --port {port} --dir {dir}', or be one of the words postgres, redis and etcd")
 	}
 	if s.config.Servers[name] != nil {
 		return fmt.Errorf("another server is already named %s", name)
 	}
-	s.config.Servers[name] = &server{command: command, service: s}
+	s.config.Servers[name] = &server{command: command, service: s, preset: known, bin: bin}
 	v := variablesOf(jepsenlite.Replica{Listen: make([]string, portsIn(command))}, 0)
 	maps.DeleteFunc(v, func(name, _ string) bool { return !serverPlaceholder.MatchString(name) })
 	return v.check(command)
@@ -61,7 +72,7 @@ func (s *server) Start(ctx context.Context, r jepsenlite.Replica) error {
 	if err != nil {
 		return err
 	}
-	for running.Err() == nil && !accepts(addr) {
+	for running.Err() == nil && !s.isReady(r) {
 		if !nemesis.Sleep(ctx, 10*time.Millisecond) {
 			return fmt.Errorf("it did not listen on %s within --start-timeout", addr)
 		}
@@ -77,6 +88,14 @@ func (s *server) Start(ctx context.Context, r jepsenlite.Replica) error {
 	return nil
 }
 
+// isReady reports whether the server accepts clients.
+func (s *server) isReady(r jepsenlite.Replica) bool {
+	if !accepts(r.Listen[0]) {
+		return false
+	}
+	return s.preset == nil || s.preset.isStarting == nil || !s.preset.isStarting(r.Dir)
+}
+
 // launch starts the command under a keeper. The context is cancelled when all its processes have exited.
 func (s *server) launch(r jepsenlite.Replica) (context.Context, error) {
 	log, err := os.OpenFile(r.Log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
@@ -84,7 +103,11 @@ func (s *server) launch(r jepsenlite.Replica) (context.Context, error) {
 		return nil, err
 	}
 	defer log.Close() // the process has its own descriptor
-	cmd, input, err := startKeeper(s.service.shell(context.Background(), s.command, r), log)
+	shell := s.service.shell(context.Background(), s.command, r)
+	if s.preset != nil {
+		shell.Env = s.preset.environment(shell.Env, s.bin, r.Dir)
+	}
+	cmd, input, err := startKeeper(shell, log)
 	if err != nil {
 		return nil, err
 	}

@@ -47,7 +47,7 @@ type service struct {
 func isService(args []string) bool {
 	return slices.ContainsFunc(args, func(arg string) bool {
 		name, _, _ := strings.Cut(strings.TrimLeft(arg, "-"), "=")
-		return strings.HasPrefix(arg, "-") && (name == "write" || name == "read" || name == "work" || name == "done" || name == "server")
+		return strings.HasPrefix(arg, "-") && (name == "write" || name == "read" || name == "work" || name == "done" || name == "server" || name == "tenure")
 	}) || slices.Contains(args[:max(0, len(args)-1)], "--")
 }
 
@@ -185,6 +185,7 @@ func parseService(args []string) (*service, error) {
 func (s *service) declareFleetFlags(flags *flag.FlagSet) {
 	c := &s.config
 	flags.BoolVar(&c.Once, "once", false, "")
+	flags.BoolVar(&s.tenure, "tenure", false, "")
 	flags.StringVar(&s.initCommand, "init", "", "")
 	flags.StringVar(&s.faultCommand, "fault-command", "", "")
 	flags.Func("ready", "", func(text string) (err error) {
@@ -256,6 +257,9 @@ func (s *service) setCommands() (err error) {
 		s.config.Init = func(ctx context.Context, r jepsenlite.Replica) error {
 			return s.executeUntil(ctx, "--init", s.initCommand, r)
 		}
+	}
+	if s.tenure {
+		s.setTenure()
 	}
 	if strings.TrimSpace(s.faultCommand) != "" {
 		s.config.FaultCommand = s.runFaultCommand
@@ -334,7 +338,7 @@ func (s *service) setTemplates(requests []string) (err error) {
 		return err
 	}
 	sent := slices.Concat(requests, s.headers)
-	all := slices.Concat(sent, s.commands())
+	all := slices.Concat(sent, s.commands(), s.settings())
 	s.config.Ports = portsIn(all...)
 	if slices.Contains(placeholders(all...), "cluster") && s.config.Relays[plan.ClusterRelay] == "" && s.config.Servers[plan.ClusterRelay] == nil {
 		s.startsCluster, s.config.Relays[plan.ClusterRelay] = true, ""

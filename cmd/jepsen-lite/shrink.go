@@ -52,7 +52,13 @@ func replayerOf(p *plan.Plan, path string, command []string, env environment) (r
 		command = append([]string{selfName}, command...)
 	}
 	r := replayer{rerun.Command{Args: command}}
-	startsReplica := !isServiceRun(command) && slices.ContainsFunc(placeholders(command...), replicaAddress.MatchString) &&
+	if info, err := os.Stat(path); err == nil && !info.IsDir() {
+		path = filepath.Dir(path)
+	}
+	saved, err := rerun.Load(path) // The error matters only if the saved command is needed.
+	savedFlags, _ := cutCommand(saved.Args)
+	hasAddress := slices.ContainsFunc(placeholders(command...), replicaAddress.MatchString) || slices.ContainsFunc(savedFlags, tenureFlag.MatchString)
+	startsReplica := len(command) > 0 && !isServiceRun(command) && hasAddress &&
 		!strings.Contains(strings.Join(command, " "), "--write") && !strings.Contains(strings.Join(command, " "), "--work ")
 	switch {
 	case p.Arena != plan.Fleet && len(command) > 0:
@@ -60,15 +66,11 @@ func replayerOf(p *plan.Plan, path string, command []string, env environment) (r
 	case p.Arena != plan.Fleet, len(command) > 0 && !startsReplica:
 		return r, nil
 	}
-	if info, err := os.Stat(path); err == nil && !info.IsDir() {
-		path = filepath.Dir(path)
-	}
-	var err error
-	if r.command, err = rerun.Load(path); startsReplica && !isServiceRun(r.command.Args) {
+	r.command = saved
+	if startsReplica && !isServiceRun(r.command.Args) {
 		return r, fmt.Errorf("%w: %s has no flags of a run: put the whole line 'jepsen-lite run FLAGS -- COMMAND' after --", errUsage, filepath.Join(path, rerun.File))
 	} else if startsReplica {
-		flags, _ := cutCommand(r.command.Args)
-		r.command = rerun.Command{Args: slices.Concat(flags, []string{"--"}, command)}
+		r.command = rerun.Command{Args: slices.Concat(savedFlags, []string{"--"}, command)}
 	} else if err != nil {
 		return r, fmt.Errorf("a service's plan needs the command that runs it: add '-- go test -count=1 -run NAME .': %w", err)
 	}
@@ -82,6 +84,9 @@ func replayerOf(p *plan.Plan, path string, command []string, env environment) (r
 
 // replicaAddress matches the placeholders that only a start command has. A worker may not listen.
 var replicaAddress = regexp.MustCompile(`^((addr|port|peers|dial)\d?|cluster|relay(_port)?:.*)$`)
+
+// tenureFlag matches a saved --tenure that is true. The start command then needs no placeholder.
+var tenureFlag = regexp.MustCompile(`^--tenure=[1tT]`)
 
 // isServiceRun reports whether a command is "jepsen-lite run FLAGS -- COMMAND".
 func isServiceRun(command []string) bool {

@@ -3,12 +3,14 @@ package main
 // Scripts read the values of --workload and --faults between ": " and ";".
 const usage = `jepsen-lite pauses, kills and partitions replicas of your program, and checks that each key has at most one owner.
 
-Test a worker that prints "sent a batch" while it holds a lock in Redis:
-  jepsen-lite run --work 'sent a batch' --relay db=127.0.0.1:6379 -- ./worker --redis {relay:db} --ttl {ttl}
+Test a service on Tenure that uses service.Parse or package app:
+  jepsen-lite run --tenure --write 'http://{addr}/{key}/{value}' --read 'http://{addr}/{key}' -- ./cart
 
-Test an HTTP service, and start a fresh Redis for the run:
-  jepsen-lite run --write 'http://{addr}/{key}' --read 'http://{addr}/{key}' \
-      --server 'db=redis-server --bind 127.0.0.1 --port {port} --dir {dir} --appendonly yes --appendfsync always' \
+Test a worker that prints "sent a batch" while it holds a lock in Redis:
+  jepsen-lite run --work 'sent a batch' --server db=redis -- ./worker --redis {relay:db} --ttl {ttl}
+
+Test any other HTTP service:
+  jepsen-lite run --write 'http://{addr}/{key}' --read 'http://{addr}/{key}' --server db=redis \
       -- ./shop --port {port} --redis {relay:db}
 
 usage:
@@ -21,6 +23,8 @@ usage:
   jepsen-lite version                   print the version
 
 flags of run with a COMMAND:
+  --tenure         COMMAND uses service.Parse or package app: set its addresses, directory, store and TTL,
+                   create its cluster, and wait until it is ready. It inherits no TENURE_ variable
   --work PATTERN   test a worker without requests: a regular expression for the lines that it prints,
                    unbuffered and at least 4 times per TTL, while it works. A group names the key
   --done PATTERN   test jobs: the line at a job's end, while --work matches the one at its start. The group
@@ -42,10 +46,13 @@ flags of run with a COMMAND:
   --read-body TEXT        body of a read, which makes POST its default method
   --values PATH    where a JSON response has the values, such as .entries.id
   --epoch NAME     header, or JSON path such as .epoch, with the lease's epoch or fencing token (default Tenure-Epoch)
-  --owner NAME     header or JSON path with the {name} of the replica that holds that epoch
+  --owner NAME     header or JSON path with the {name} of the replica that holds that epoch.
+                   A service on Tenure reports both automatically; --epoch '' ignores them
   --header 'NAME: VALUE'  request header; repeatable. {env:NAME} takes a secret from the environment
   --server NAME=COMMAND   shell command that starts a fresh lock server or store for each run, behind
                    {relay:NAME}. It has its own {port} or {addr}, {port2} and {dir}; repeatable
+  --server NAME=postgres, NAME=redis, NAME=etcd   start that server from its installed programs.
+                   PostgreSQL is at postgres://postgres@{relay:NAME}/postgres?sslmode=disable
   --no-server-restart     omit the scenario that kills and restarts these servers
   --relay NAME=HOST:PORT  a server that is already running, which replicas reach at {relay:NAME}; repeatable
   --relay-host IP  where relays listen, for replicas in containers (default 127.0.0.1)
@@ -114,7 +121,8 @@ flags of shrink:
   --out DIR        output directory (default a new one in the run's directory)
 
 For a service, replay and shrink execute the command in the run's command.json. A command after --
-replaces the start command if it has {addr}, {port}, {cluster} or a relay, and otherwise the whole command.
+replaces the start command if it has {addr}, {port}, {cluster} or a relay, or if the run had --tenure.
+Otherwise it replaces the whole command.
 
 flags of mutants, which must run inside a checkout:
   --arena NAME     virtual or process; lists the mutants that the arena cannot run (default virtual)

@@ -1,0 +1,110 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"example.com/tenure/internal/chaosenv"
+	"example.com/tenure/internal/httpapi"
+	jepsenlite "example.com/tenure/jepsen-lite"
+	"example.com/tenure/jepsen-lite/nemesis"
+)
+
+// This file implements --tenure, which configures a program through the variables of service.Parse.
+
+// tenureSettings are the templates of those variables.
+var tenureSettings = []string{
+	chaosenv.Configured + "=1",
+	"TENURE_ID={name}",
+	"TENURE_HTTP={addr}",
+	"TENURE_ADVERTISE={advertise}",
+	"TENURE_NODE_LISTEN={addr2}",
+	"TENURE_NODE_ADVERTISE={advertise2}",
+	"TENURE_SEEDS={seeds2}",
+	"TENURE_ADMIN={addr3}",
+	"TENURE_DATA={dir}",
+	"TENURE_STORE={shared}",
+	"TENURE_TTL={ttl}",
+}
+
+// These are the indexes of {addr2} and {addr3} in a replica's addresses.
+const nodePort, adminPort = 1, 2
+
+// adminTime is how long a program may take to call service.Start, unless --start-timeout is given.
+const adminTime = 10 * time.Second
+
+const tenureAdvice = "--tenure needs a program that takes its options from service.Parse or uses package app. " +
+	"For another program, omit --tenure, and pass placeholders such as {addr} and {dir} to its own flags"
+
+// settings returns the templates of the variables that the start command gets.
+func (s *replicas) settings() []string {
+	all := []string{chaosenv.Replica + "={name}"}
+	if s.tenure {
+		return append(all, tenureSettings...)
+	}
+	return all
+}
+
+// inherited returns the variables that commands inherit. With --tenure it omits all of Tenure's,
+// which may name a real store or cluster.
+func (s *replicas) inherited() []string {
+	return slices.DeleteFunc(os.Environ(), func(entry string) bool { return s.tenure && strings.HasPrefix(entry, "TENURE_") })
+}
+
+// setTenure supplies the defaults of --ready and --init.
+func (s *service) setTenure() {
+	c := &s.config
+	if c.Ready == nil {
+		c.Ready = s.checkReady
+		s.ready = endpoint{method: http.MethodGet, url: "http://{addr3}/readyz"}
+	}
+	create := c.Init
+	if create == nil {
+		create = s.createCluster
+	}
+	c.Init = func(ctx context.Context, r jepsenlite.Replica) error {
+		if err := s.awaitAdmin(ctx, r); err != nil {
+			return err
+		}
+		return create(ctx, r)
+	}
+}
+
+// awaitAdmin ends the run unless the replica opens its admin port. service.Start opens that port before
+// it waits for the cluster.
+func (s *service) awaitAdmin(ctx context.Context, r jepsenlite.Replica) error {
+	began := time.Now()
+	for !accepts(r.Listen[adminPort]) {
+		if !nemesis.Sleep(ctx, 50*time.Millisecond) {
+			return errors.New("it does not listen at TENURE_ADMIN")
+		}
+		if !s.patient && time.Since(began) > adminTime {
+			err := fmt.Errorf("%w: %s does not listen at TENURE_ADMIN=%s after %v. If it only starts slowly, pass --start-timeout", errUsage, r.Name, r.Listen[adminPort], adminTime)
+			s.fail(s.withLogs(err))
+			return err
+		}
+	}
+	s.tookSettings = true
+	return nil
+}
+
+// createCluster does what 'tenure init' does. Unlike AutoRecover, that needs no store, and leaves
+// the program's behavior under faults as it is in production.
+func (s *service) createCluster(ctx context.Context, r jepsenlite.Replica) error {
+	client, err := httpapi.NewClient(r.Listen[nodePort])
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	_, err = client.Init(ctx)
+	if err == nil || s.checkReady(ctx, r) == nil { // Replicas with AutoRecover create their own cluster.
+		return nil
+	}
+	return fmt.Errorf("%w. If the replicas use TLS, pass --init 'tenure init --addr {addr2}' with the flags for its certificates", err)
+}
