@@ -12,8 +12,8 @@
 // flight, waits for a takeover, resumes the old owner, and reopens and reads the keys.
 // It then restarts each replica gracefully, and random faults follow. The checks see
 // only what clients see. A run needs loopback
-// networking and no privileges. See docs/guides/fault-testing.md for a complete adapter,
-// and for the command that tests an HTTP service without one.
+// networking and no privileges. See docs/guides/fault-testing.md for the command that
+// tests an HTTP service or a worker without an adapter, and for a Go test that executes it.
 //
 // [RunPlan] tests Tenure itself. Package plan generates a schedule of faults, package
 // virtual or process runs it, package history records it, package check evaluates the

@@ -10,7 +10,7 @@ import (
 	"example.com/tenure/internal/longtest"
 )
 
-// The guide's first run finds the bug, and passes without it.
+// The guide's first run finds the bug, and its Go test passes without the bug.
 func TestFirstRunOfTheGuide(t *testing.T) {
 	longtest.Require(t)
 	guide, err := os.ReadFile("../../docs/guides/fault-testing.md")
@@ -18,8 +18,11 @@ func TestFirstRunOfTheGuide(t *testing.T) {
 		t.Fatal(err)
 	}
 	bin := build(t)
-	faulty := string(regexp.MustCompile(`jepsen-lite run (.*\\\n)+.* -stale-reads`).Find(guide))
-	for command, want := range map[string]string{faulty: "could not reach", strings.TrimSuffix(faulty, "-stale-reads"): "verdict: valid"} {
+	commands := map[string]string{
+		"verdict: violation":  string(regexp.MustCompile(`jepsen-lite run .* -stale-reads`).Find(guide)),
+		"--- PASS: TestChaos": `JEPSENLITE_DIR=$PWD go test -C "$CART" -count 1 -tags chaos -run '^TestChaos$' -v`,
+	}
+	for want, command := range commands {
 		t.Run(want, func(t *testing.T) {
 			t.Parallel()
 			expect(t, bin, command, want)
@@ -54,9 +57,13 @@ func build(t *testing.T) string {
 
 // expect runs a shell command with the programs in bin, and looks for a text in its output.
 func expect(t *testing.T, bin, command, want string) {
+	source, err := os.Getwd()
+	if err != nil {
+		t.Fatal(err)
+	}
 	cmd := exec.Command("sh", "-c", command)
 	cmd.Dir = t.TempDir()
-	cmd.Env = append(os.Environ(), "PATH="+bin+":"+os.Getenv("PATH"))
+	cmd.Env = append(os.Environ(), "CART="+source, "PATH="+bin+":"+os.Getenv("PATH"))
 	out, err := cmd.CombinedOutput()
 	if !strings.Contains(string(out), want) {
 		t.Errorf("%s: %v\n%s", command, err, out)

@@ -10,37 +10,37 @@ import (
 	"example.com/tenure/service"
 )
 
-var (
-	httpAddr      = flag.String("http", "127.0.0.1:8001", "address for clients and forwarded requests")
-	httpAdvertise = flag.String("http-advertise", "", "address at which the other replicas reach -http, if it differs")
-	seeds         = flag.String("seeds", "", "addresses of any replicas, as HOST:PORT,...")
-	listen        = flag.String("listen", "", "address for the other replicas (default from -seeds)")
-	advertise     = flag.String("advertise", "", "address at which they reach -listen, if it differs")
-	data          = flag.String("data", "cart-data/node", "directory of this replica")
-	store         = flag.String("store", "cart-data/store", "directory that all replicas share")
-	tlsDir        = flag.String("tls", "", "directory with node.crt, node.key and ca.crt, for mutual TLS between replicas")
-	insecure      = flag.Bool("insecure", false, "allow -listen beyond loopback without -tls")
-	staleReads    = flag.Bool("stale-reads", false, "the bug: reads do not check the lease")
-)
+var staleReads = flag.Bool("stale-reads", false, "the bug: reads do not check the lease")
 
-// options returns what the flags ask for. A program without its own flags calls service.Parse.
+// options parses the command line. A program without its own names for these flags only calls service.Parse.
 func options() *service.Options {
-	o := &service.Options{
-		HTTP: *httpAddr, Advertise: *httpAdvertise, NodeListen: *listen, Data: *data, Store: *store,
-		TTL: 2 * time.Second, Insecure: *insecure,
-	}
-	if *seeds == "" {
-		o.Peers = []node.Peer{{ID: "r1", Addr: cmp.Or(*advertise, *listen, "127.0.0.1:7400")}}
-	} else {
+	o := &service.Options{TTL: 2 * time.Second}
+	flag.StringVar(&o.HTTP, "http", "127.0.0.1:8001", "address for clients and forwarded requests")
+	flag.StringVar(&o.Advertise, "http-advertise", "", "address at which the other replicas reach -http, if it differs")
+	flag.StringVar(&o.NodeListen, "listen", "", "address for the other replicas (default from -seeds)")
+	flag.StringVar(&o.NodeAdvertise, "advertise", "", "address at which they reach -listen, if it differs")
+	flag.StringVar(&o.Data, "data", "cart-data/node", "directory of this replica")
+	flag.StringVar(&o.Store, "store", "cart-data/store", "directory that all replicas share")
+	flag.BoolVar(&o.Insecure, "insecure", false, "allow -listen beyond loopback without -tls")
+	seeds := flag.String("seeds", "", "addresses of any replicas, as HOST:PORT,...")
+	tlsDir := flag.String("tls", "", "directory with node.crt, node.key and ca.crt, for mutual TLS between replicas")
+	_ = o.Parse(new(flag.FlagSet), nil) // This only reads the TENURE_ variables, whose errors Start reports.
+	flag.Parse()
+
+	if *seeds != "" {
 		o.Seeds = []string{*seeds}
-		o.NodeAdvertise = *advertise
-		o.ShutdownDelay = 3 * time.Second // for a load balancer to notice that the replica is unready
+	}
+	keepOldSettings(o) // a copy of this program omits this line
+	if len(o.Seeds) == 0 {
+		o.Peers = []node.Peer{{ID: o.ID, Addr: cmp.Or(o.NodeAdvertise, o.NodeListen, "127.0.0.1:7400")}}
+		o.NodeAdvertise = ""
+	} else {
+		o.ShutdownDelay = cmp.Or(o.ShutdownDelay, 3*time.Second) // for a load balancer to notice that the replica is unready
 	}
 	if *tlsDir != "" {
 		o.TLSCert = filepath.Join(*tlsDir, "node.crt")
 		o.TLSKey = filepath.Join(*tlsDir, "node.key")
 		o.TLSCA = filepath.Join(*tlsDir, "ca.crt")
 	}
-	keepOldSettings(o) // a copy of this program omits this line
 	return o
 }

@@ -12,7 +12,6 @@ package main
 
 import (
 	"context"
-	"flag"
 	"log"
 	"net/http"
 
@@ -21,7 +20,6 @@ import (
 )
 
 func main() {
-	flag.Parse()
 	if err := run(service.SignalContext()); err != nil {
 		log.Fatal(err)
 	}

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"regexp"
+	"strings"
 
 	"example.com/tenure/durable"
 	"example.com/tenure/holder"
@@ -19,8 +20,8 @@ var onLoopback = regexp.MustCompile(`^([\s,]|(127\.[\d.]+|localhost|\[::1\]):\d+
 // keepOldSettings keeps the node's files in -data instead of a subdirectory, and lets replicas
 // whose nodes are on loopback serve clients on any address.
 func keepOldSettings(o *service.Options) {
-	o.ConfigureNode = func(c *node.Config) { c.Dir = *data }
-	o.Insecure = o.Insecure || onLoopback.MatchString(*seeds+","+*listen+","+*advertise)
+	o.ConfigureNode = func(c *node.Config) { c.Dir = o.Data }
+	o.Insecure = o.Insecure || onLoopback.MatchString(strings.Join(o.Seeds, ",")+","+o.NodeListen+","+o.NodeAdvertise)
 }
 
 // logKey returns the key of a cart's log, which is normally the cart's name.
