@@ -202,6 +202,17 @@ func Held(ctx context.Context) (token uint64, err error) {
 	return innermost.lease.Epoch(), nil
 }
 
+// Lease returns the lease of the innermost lock of ctx, or nil if ctx does not come from a lock.
+// Pass it to [example.com/tenure/sqlfence.TableOf.Seal]. If the lease is released, the lock is lost.
+// It is a [holder.OneOff] lease, so it does not suit code that relies on [holder.Lease.Live].
+func Lease(ctx context.Context) *holder.Lease {
+	innermost := holdingOf(ctx)
+	if innermost == nil {
+		return nil
+	}
+	return innermost.lease
+}
+
 const quotaRetry = time.Second
 
 // Campaign calls lead each time this process becomes the leader by locking the key.

@@ -324,3 +324,25 @@ func TestContextIsCancelledBeforeRelease(t *testing.T) {
 		unlock()
 	}
 }
+
+func TestLeaseIsThatOfTheInnermostLock(t *testing.T) {
+	inBubble(t, func(t *testing.T, _ *holdertest.Store, process func() *lock.Locks) {
+		if lease := lock.Lease(t.Context()); lease != nil {
+			t.Errorf("a context without a lock has the lease of %s", lease.Key())
+		}
+		locks := process()
+		outer, unlockOuter, outerErr := locks.Lock(t.Context(), "outer")
+		defer unlockOuter()
+		inner, unlockInner, innerErr := locks.Lock(outer, "inner")
+		defer unlockInner()
+		if err := errors.Join(outerErr, innerErr); err != nil {
+			t.Fatal(err)
+		}
+		if err := lock.Lease(inner).Release(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if !errors.Is(context.Cause(inner), tenure.ErrFenced) || outer.Err() != nil {
+			t.Errorf("after the release, the inner lock has %v, and the outer lock %v", context.Cause(inner), outer.Err())
+		}
+	})
+}
