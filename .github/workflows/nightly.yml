@@ -23,6 +23,7 @@ jobs:
           - {part: vulnerabilities, minutes: 20}
           - {part: deployments, minutes: 120}
           - {part: stores, minutes: 60}
+          - {part: sqlfence, minutes: 45}
           - {part: auto-recover, minutes: 50}
           - {part: sdk, minutes: 45}
           - {part: running, minutes: 45}

@@ -1,0 +1,2 @@
+CREATE TABLE tenure_fence (name VARBINARY(512) PRIMARY KEY, epoch BIGINT NOT NULL, owner VARBINARY(512) NOT NULL) ENGINE=InnoDB;
+INSERT INTO tenure_fence VALUES ('shop/zoë', 129000000000, 'r1/earlier');

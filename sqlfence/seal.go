@@ -1,0 +1,74 @@
+package sqlfence
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"example.com/tenure"
+	"example.com/tenure/holder"
+)
+
+// Seal makes the database refuse the former owners of the lease's key. It waits for their running
+// transactions, so a read that starts afterwards sees all that they have committed. Call it in a
+// fleet's Open before you load the tenant. With a lock, pass [example.com/tenure/lock.Lease].
+//
+// The error matches [tenure.ErrFenced] if the lease is not held, or if the database knows a later
+// owner. After any other error, you can call Seal again with the same lease. It also waits for that
+// lease's own transactions, so do not call it inside one.
+func (t *TableOf[T, O]) Seal(ctx context.Context, lease *holder.Lease) (*FenceOf[T, O], error) {
+	if lease == nil {
+		return nil, &tenure.InvalidError{Field: "lease", Value: "nil", Bound: "a held lease, or the result of lock.Lease for a context from Lock, TryLock or Campaign"}
+	}
+	idle := cmp.Or(t.options.idle, lease.TTL())
+	var stored seal
+	// The second gate check stops a paused owner whose successor's row has since been deleted.
+	err := lease.Do(ctx, func(ctx context.Context) (err error) {
+		// A seal must be able to outwait the transactions of a paused owner.
+		stored, err = t.raise(ctx, lease, limits{idle: idle, lockWait: tenure.MaxTTL})
+		return err
+	})
+	if err != nil {
+		return nil, fmt.Errorf("sqlfence: seal %s: %w", tenure.Quote(lease.Key()), err)
+	}
+	if stored.epoch != lease.Epoch() || stored.owner != lease.Owner() {
+		return nil, refusal(lease, fmt.Errorf("the table tenure_fence has epoch %d of %s, although this lease is still valid: "+
+			"if that persists, another cluster uses or has used this table; give each cluster its own schema, or recover this one with --epoch-above",
+			stored.epoch, tenure.Quote(stored.owner)))
+	}
+	return &FenceOf[T, O]{table: t, lease: lease, limits: limits{idle: idle, lockWait: idle / 2}}, nil
+}
+
+// A seal is a row of the table. Its owner tells a repeated Seal from another cluster's equal epoch.
+type seal struct {
+	epoch uint64
+	owner string
+}
+
+// raise stores the lease's seal if its epoch is the highest, and returns the seal that is then stored.
+func (t *TableOf[T, O]) raise(ctx context.Context, lease *holder.Lease, l limits) (seal, error) {
+	var defaults O
+	_, tx, err := t.pool.begin(ctx, defaults, l)
+	if err != nil {
+		return seal{}, err
+	}
+	defer tx.end(ctx)
+	if err := t.dialect.prepareSeal(ctx, tx, l); err != nil {
+		return seal{}, err
+	}
+	key := []byte(lease.Key())
+	if err := tx.exec(ctx, t.dialect.raise, key, lease.Epoch(), []byte(lease.Owner())); err != nil {
+		return seal{}, err
+	}
+	var epoch uint64
+	var owner []byte
+	if err := tx.queryRow(ctx, t.dialect.read, key).Scan(&epoch, &owner); err != nil {
+		return seal{}, err
+	}
+	return seal{epoch, string(owner)}, tx.commit(ctx)
+}
+
+// refusal returns the error for a lease that the database does not accept.
+func refusal(lease *holder.Lease, cause error) error {
+	return &tenure.FencedError{Key: lease.Key(), Owner: lease.Owner(), Epoch: lease.Epoch(), Reason: tenure.LeaseLost, Err: cause}
+}
