@@ -3,6 +3,7 @@ package durable
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 
 	"example.com/tenure/internal/clusterrecord"
@@ -29,7 +30,34 @@ func (c clusterSlot) Read(ctx context.Context) ([]byte, error) {
 }
 
 func (c clusterSlot) Swap(ctx context.Context, old, next []byte) error {
-	head := c.store.at(sweepID)
+	return c.store.swapField(ctx, func(r *sweepRecord) *json.RawMessage { return &r.Cluster }, old, next)
+}
+
+// A useSlot keeps the mark of a running fleet in the same head. Release 0.10.0 drops the mark when
+// it writes that head, and a newer replica then creates it again.
+type useSlot struct{ store *Store }
+
+// Read does not pin the store's identity, because it also runs before [Store.Bind].
+func (u useSlot) Read(ctx context.Context) ([]byte, error) {
+	r, _, err := readRecord[sweepRecord](ctx, u.store.at(sweepID))
+	if errors.Is(err, ErrDamaged) { // Swap replaces a damaged record
+		return nil, nil
+	}
+	return r.Use, err
+}
+
+func (u useSlot) Swap(ctx context.Context, old, next []byte) error {
+	if old == nil { // A missing volume has no mark either, and must stay empty.
+		if _, err := u.store.checkIdentity(ctx); err != nil {
+			return err
+		}
+	}
+	return u.store.swapField(ctx, func(r *sweepRecord) *json.RawMessage { return &r.Use }, old, next)
+}
+
+// swapField implements [clusterrecord.Slot.Swap] for one field of the sweep's head.
+func (s *Store) swapField(ctx context.Context, field func(*sweepRecord) *json.RawMessage, old, next []byte) error {
+	head := s.at(sweepID)
 	if old == nil {
 		if err := resetIfDamaged[sweepRecord](ctx, head); err != nil {
 			return err
@@ -37,12 +65,12 @@ func (c clusterSlot) Swap(ctx context.Context, old, next []byte) error {
 	}
 	_, err := updateRecord(ctx, head, func(r *sweepRecord) error {
 		switch {
-		case bytes.Equal(r.Cluster, next): // an earlier attempt has lost its response
+		case bytes.Equal(*field(r), next): // an earlier attempt has lost its response
 			return errUnchanged
-		case !bytes.Equal(r.Cluster, old):
+		case !bytes.Equal(*field(r), old):
 			return clusterrecord.ErrChanged
 		}
-		r.Cluster = next
+		*field(r) = next
 		return nil
 	})
 	return err

@@ -83,3 +83,27 @@ func TestSlowReadOfTheClusterRecordIsNotCancelled(t *testing.T) {
 		must(t, err)
 	})
 }
+
+func TestMarkOfAFleet(t *testing.T) {
+	ctx := t.Context()
+	dir := filepath.Join(t.TempDir(), "store")
+	store := durable.New(durable.Dir(dir))
+	log, err := store.Open(ctx, "k", scenario.Lease(t, 1), new(scenario.State).Options())
+	must(t, err)
+	must(t, log.Close())
+	slot := clusterrecord.UseSlotOf(store)
+	must(t, slot.Swap(ctx, nil, []byte("1")))
+	must(t, clusterrecord.SlotOf(store).Swap(ctx, nil, []byte("2")))
+	must(t, store.Sweep(ctx))
+	copied := durable.New(durable.Dir(t.TempDir()))
+	must(t, store.CopyTo(ctx, copied, nil))
+	for s, want := range map[*durable.Store]string{store: "1", copied: ""} {
+		if got, err := clusterrecord.UseSlotOf(s).Read(ctx); string(got) != want || err != nil {
+			t.Errorf("read %q, %v; want %q", got, err, want)
+		}
+	}
+	must(t, os.Rename(dir, dir+"-unmounted"))
+	if err := slot.Swap(ctx, nil, []byte("3")); !errors.Is(err, durable.ErrWrongStore) {
+		t.Errorf("without the volume: %v", err)
+	}
+}

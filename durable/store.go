@@ -42,7 +42,7 @@ type callbacks struct {
 // New returns a store on the backend. It does no I/O; see [Probe].
 func New(backend Backend) *Store {
 	s := &Store{backend: withRetries(backend), buffers: newBuffers(), callbacks: &callbacks{now: time.Now}}
-	s.recordPart = clusterrecord.NewPart(clusterSlot{s})
+	s.recordPart = clusterrecord.NewPart(clusterSlot{s}, useSlot{s})
 	return s
 }
 

@@ -35,6 +35,7 @@ type sweepRecord struct {
 	Setback      time.Duration `json:"setback,omitempty"` // see recordSetback
 
 	Cluster json.RawMessage `json:"cluster,omitempty"` // see clusterSlot
+	Use     json.RawMessage `json:"use,omitempty"`     // see useSlot
 
 	seen time.Time // when this process first had the record
 }
@@ -121,6 +122,7 @@ func (s *Store) recordSweep(ctx context.Context, finished sweepRecord) error {
 	}
 	r, err := updateRecord(ctx, s.at(sweepID), func(r *sweepRecord) error {
 		finished.Cluster = r.Cluster
+		finished.Use = r.Use
 		*r = finished
 		return nil
 	})

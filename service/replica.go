@@ -45,6 +45,7 @@ import (
 	"example.com/tenure/internal/member"
 	"example.com/tenure/internal/settings"
 	"example.com/tenure/internal/sqlitehook"
+	"example.com/tenure/internal/storeuse"
 	"example.com/tenure/node"
 )
 
@@ -60,6 +61,7 @@ type Replica struct {
 	location   *durable.Location // nil with NoStore
 	recordAt   *durable.Location // nil without AutoRecover
 	store      *durable.Store    // nil with NoStore
+	use        *storeuse.User    // nil with NoStore
 	listener   net.Listener
 	idle       *idleConns
 	https      *keyPair // nil without --https-cert
@@ -118,7 +120,8 @@ func SignalContext() context.Context {
 //
 // Start opens the listeners and a voter's node, and then waits until the cluster
 // responds and the store is usable. Meanwhile the node votes, and the replica logs
-// what it waits for. It gives up only when ctx is cancelled or the node fails.
+// what it waits for. It gives up only when ctx is cancelled or the node fails, or if the
+// replica runs alone and finds that a running fleet uses its store.
 func Start(ctx context.Context, name string, options *Options) (*Replica, error) {
 	options = cmp.Or(options, new(Options))
 	r, err := start(ctx, name, options)
@@ -160,6 +163,7 @@ func start(ctx context.Context, name string, options *Options) (*Replica, error)
 	}
 	if r.store != nil {
 		r.background.Go(r.watchBinding)
+		r.beginStoreUse(ctx)
 	}
 	r.setUnready("joining the fleet")
 	return r, nil

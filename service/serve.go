@@ -13,6 +13,7 @@ import (
 
 	"example.com/tenure/fleet"
 	"example.com/tenure/internal/fleet/httpproxy"
+	"example.com/tenure/internal/storeuse"
 )
 
 const (
@@ -182,7 +183,8 @@ func (r *Replica) shutDown(server *http.Server, cause error) error {
 // canHandOver reports whether the replica may keep serving while its tenants move.
 func (r *Replica) canHandOver(cause error) bool {
 	lostOnlyNode := r.member.OnlyVoter && r.member.Err() != nil
-	return !lostOnlyNode && !errors.Is(cause, errStoreChanged) && cause != errClosed
+	lostStore := errors.Is(cause, errStoreChanged) || errors.Is(cause, storeuse.ErrInUse)
+	return !lostOnlyNode && !lostStore && cause != errClosed
 }
 
 // sleep returns false if ctx is cancelled first.

@@ -10,6 +10,7 @@ import (
 
 	"example.com/tenure"
 	"example.com/tenure/durable"
+	"example.com/tenure/internal/storeuse"
 )
 
 // A dependency is something that a replica needs before it joins its fleet.
@@ -31,6 +32,12 @@ func (r *Replica) awaitDependencies(ctx context.Context) error {
 	needed := []dependency{{"waiting for the cluster", r.checkCluster, 2 * time.Second, 50 * time.Millisecond, 3 * time.Second}}
 	if r.store != nil {
 		r.logStore()
+		r.use = r.newStoreUse()
+		if r.options.runsAlone() {
+			needed = append(needed, dependency{"waiting for the store", r.checkUnused, storeuse.Wait + storeTimeout, time.Second, 0})
+		} else {
+			r.background.Go(func() { r.use.Defend(r.alive) })
+		}
 		needed = append(needed, dependency{"waiting for the store", r.checkStore, storeTimeout, time.Second, 0})
 	}
 	for _, d := range needed {

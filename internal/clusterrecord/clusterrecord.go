@@ -1,5 +1,5 @@
-// Package clusterrecord gives a service the part of its store that records the lease cluster, for
-// --auto-recover. Package durable embeds a [Part] in its Store, so that this is not in its API.
+// Package clusterrecord gives a service the part of its store that records the lease cluster.
+// Package durable embeds a [Part] in its Store, so that this is not in its API.
 package clusterrecord
 
 import (
@@ -20,15 +20,18 @@ type Slot interface {
 }
 
 // A Part is what a store embeds.
-type Part struct{ slot Slot }
+type Part struct{ slot, use Slot }
 
-// NewPart returns the part of a store with this slot.
-func NewPart(slot Slot) *Part { return &Part{slot: slot} }
+// NewPart returns the part of a store with these slots.
+func NewPart(slot, use Slot) *Part { return &Part{slot: slot, use: use} }
 
 func (p *Part) part() *Part { return p }
 
 // A Store is a *durable.Store, which this package cannot import.
 type Store interface{ part() *Part }
 
-// SlotOf returns the slot of a store.
+// SlotOf returns the slot for the record of automatic recovery.
 func SlotOf(s Store) Slot { return s.part().slot }
+
+// UseSlotOf returns the slot for the mark of package storeuse.
+func UseSlotOf(s Store) Slot { return s.part().use }

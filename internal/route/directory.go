@@ -70,6 +70,9 @@ func (p *Pool) Direct(to *wire.Referral) {
 // which Direct has pinned it. Call it before the client is shared.
 func (p *Pool) RequirePermits(source *permit.Source) { p.directory.permits = source }
 
+// ClusterID returns the cluster to which the pool is pinned, or "" before its first connection.
+func (p *Pool) ClusterID() string { return p.self().ClusterID }
+
 // OnCopyChange makes the client call f after each change of its copy of the followed records. f must not block.
 func (p *Pool) OnCopyChange(f func()) { p.copyChanged.Store(&f) }
 

@@ -1,0 +1,154 @@
+// Package storeuse keeps a replica that runs alone out of the store of a running fleet. Such a
+// replica has a newer cluster, and so higher epochs. Any tenant that it opened would be sealed
+// against the fleet.
+//
+// The replicas of a fleet keep a mark in their store. A replica that runs alone challenges that mark,
+// and removes it only if no replica of the fleet has replaced it in time. No two clocks are compared.
+package storeuse
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"example.com/tenure/internal/clusterrecord"
+	"example.com/tenure/internal/fleet/task"
+)
+
+const (
+	format = 1
+	// readInterval is how often a running replica reads the mark.
+	readInterval = 3 * time.Second
+	// roundTimeout limits one such read, and the write that may follow it.
+	roundTimeout = 8 * time.Second
+	// Wait is how long a challenge must remain in a store that responds. It allows for one failed round.
+	Wait = 15 * time.Second
+)
+
+// ErrInUse means that a fleet with another cluster has responded through the store.
+var ErrInUse = errors.New("a running fleet uses this store")
+
+// A mark says that a fleet has used the store, and may still run. The zero value is an absent one.
+type mark struct {
+	Format     int    `json:"format"`
+	Fleet      string `json:"fleet"`
+	ClusterID  string `json:"cluster_id"`
+	Challenged bool   `json:"challenged,omitempty"`
+	Nonce      string `json:"nonce"`
+
+	stored []byte
+}
+
+// A User is one replica of a service with a store. A replica of a fleet calls [User.Defend] and
+// [User.Mark]. One that runs alone calls [User.Claim] and then [User.Watch].
+type User struct {
+	Slot    clusterrecord.Slot
+	Fleet   string
+	Cluster func() string // returns the ID of the replica's cluster, or "" while it has none
+	Log     hclog.Logger
+
+	bound atomic.Bool // the store has proved to be the fleet's
+}
+
+func (u *User) read(ctx context.Context) (m mark, err error) {
+	m.stored, err = u.Slot.Read(ctx)
+	if err == nil && m.stored != nil {
+		err = json.Unmarshal(m.stored, &m)
+	}
+	if m.Format > format {
+		return m, fmt.Errorf("the mark of the store's fleet has format %d, and this release reads format %d", m.Format, format)
+	}
+	return m, err
+}
+
+// write replaces the stored form of m with its present content, and returns the result.
+func (u *User) write(ctx context.Context, m mark) (mark, error) {
+	old := m.stored
+	m.Format = format
+	m.Nonce = rand.Text()
+	m.stored, _ = json.Marshal(m) // It cannot fail for this type.
+	return m, u.Slot.Swap(ctx, old, m.stored)
+}
+
+// Defend removes challenges until ctx is cancelled. It needs no cluster, because a fleet that has
+// lost its majority, or is still starting, needs its store again.
+func (u *User) Defend(ctx context.Context) {
+	for ; ctx.Err() == nil; task.Rest(ctx, readInterval) {
+		u.renewIf(ctx, func(m mark) bool {
+			if m.Fleet == u.Fleet {
+				return m.Challenged
+			}
+			return u.bound.Load()
+		})
+	}
+}
+
+// Mark marks a store that is bound to the fleet. If that fails, or the mark is lost, Defend repeats it.
+func (u *User) Mark(ctx context.Context) {
+	u.bound.Store(true)
+	u.renewIf(ctx, func(m mark) bool { return m.Fleet != u.Fleet || m.ClusterID != u.Cluster() })
+}
+
+// renewIf only logs a failure, because a replica must start on a full store, and has other reports of an outage.
+func (u *User) renewIf(ctx context.Context, outdated func(mark) bool) {
+	ctx, cancel := context.WithTimeout(ctx, roundTimeout)
+	defer cancel()
+	m, err := u.read(ctx)
+	if err == nil && outdated(m) {
+		_, err = u.write(ctx, mark{Fleet: u.Fleet, ClusterID: u.Cluster(), stored: m.stored})
+	}
+	if err != nil {
+		u.Log.Debug("cannot mark the store as used", "error", err)
+	}
+}
+
+// isRival reports whether a mark is that of the same service in another cluster. The store's
+// binding refuses another service, and the clients of this replica's own node are no rivals.
+func (u *User) isRival(m mark) bool { return m.Fleet == u.Fleet && m.ClusterID != u.Cluster() }
+
+// Claim returns nil if no fleet uses the store, which takes [Wait] if one has used it last. After
+// any error other than [ErrInUse], call it again.
+func (u *User) Claim(ctx context.Context) error {
+	m, err := u.read(ctx)
+	if err != nil || !u.isRival(m) {
+		return err
+	}
+	u.Log.Info("a fleet has used this store; checking that it has stopped", "wait", Wait)
+	if !m.Challenged { // Another challenger would take a new nonce for the fleet's response.
+		m.Challenged = true
+		m, err = u.write(ctx, m)
+		if err != nil {
+			return err
+		}
+	}
+	for range Wait / time.Second { // Only the pauses count, because the fleet may have shared a read's delay.
+		task.Sleep(ctx, time.Second)
+		current, err := u.read(ctx)
+		if err := cmp.Or(ctx.Err(), err); err != nil {
+			return err
+		}
+		if !bytes.Equal(current.stored, m.stored) {
+			return ErrInUse
+		}
+	}
+	return u.Slot.Swap(ctx, m.stored, nil)
+}
+
+// Watch returns [ErrInUse] when a fleet marks the store after a claim, because it has started or
+// resumed since. It returns nil when ctx is cancelled.
+func (u *User) Watch(ctx context.Context) error {
+	for ; ctx.Err() == nil; task.Rest(ctx, readInterval) {
+		if m, err := u.read(ctx); err == nil && u.isRival(m) {
+			return ErrInUse
+		}
+	}
+	return nil
+}
