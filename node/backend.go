@@ -35,7 +35,7 @@ func (b backend) InitCluster(ctx context.Context) (httpapi.InitResponse, error) 
 		return b.cfg.Keeper.Init(ctx)
 	}
 	result, err := b.Init(ctx)
-	return httpapi.InitResponse(result), err
+	return httpapi.InitResponse{ClusterID: result.ClusterID, Created: result.Created}, err
 }
 
 // Ready is the keeper's readiness if there is one, because a spare's node is never ready.

@@ -42,6 +42,9 @@ or wait for the old cluster's largest TTL.
 		})
 		return p.asks(func(ctx context.Context, client *httpapi.Client) error {
 			result, err := initWhenListening(ctx, client)
+			if result.Warning != "" {
+				c.warn(result.Warning)
+			}
 			switch {
 			case err != nil:
 				return err

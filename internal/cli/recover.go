@@ -55,6 +55,9 @@ func prepareRecover(c *call) action {
 		if err != nil {
 			return err
 		}
+		if result.Warning != "" {
+			c.warn(result.Warning)
+		}
 		kept := "No voter survived, so all records and forget marks are lost."
 		if result.Survivor != "" {
 			kept = fmt.Sprintf("It has the records of %s. Changes and forget marks that only the lost voters had are lost.", result.Survivor)

@@ -16,7 +16,10 @@ import (
 // done answers what has nothing to tell but that it was done.
 type done struct{}
 
-func (s *server) status(context.Context, *request) (any, error) { return s.fullStatus(), nil }
+func (s *server) status(_ context.Context, r *request) (any, error) {
+	s.noteCaller(r)
+	return s.fullStatus(), nil
+}
 
 func (s *server) fullStatus() Status {
 	status := StatusOf(s.backend.Status())

@@ -11,6 +11,7 @@ import (
 type InitResponse struct {
 	ClusterID string `json:"cluster_id"`
 	Created   bool   `json:"created"` // false if the cluster already existed
+	Warning   string `json:"warning,omitempty"`
 }
 
 // An Initializer is a [Backend] that can create its cluster on request.

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"example.com/tenure"
+	"example.com/tenure/auth"
 	"example.com/tenure/internal/wire"
 )
 
@@ -39,6 +40,24 @@ type Arbiter interface {
 	ClaimFirst(ctx context.Context, cluster Lineage) error
 }
 
+// A Seed is a keeper to which other replicas can introduce themselves.
+type Seed interface {
+	// NoteCaller adds an address to [Seats.Callers]. It does not block.
+	NoteCaller(addr string)
+}
+
+// CallerHeader has the advertised address of a replica that introduces itself in a request for the status.
+const CallerHeader = "Tenure-Caller"
+
+// noteCaller ignores the header of anything but a node, because the seed connects to that address.
+func (s *server) noteCaller(r *request) {
+	addr := r.Header.Get(CallerHeader)
+	seed, ok := s.keeper.(Seed)
+	if ok && r.guard.Caller.Role >= auth.Node && validateAddr(addr) == nil {
+		seed.NoteCaller(addr)
+	}
+}
+
 // RoleSpare is the role of a replica whose node is not a member.
 const RoleSpare = "spare"
 
@@ -62,6 +81,10 @@ type Seats struct {
 	Permits bool `json:"permits,omitempty"`
 	// Permitted reports that the store has done so. Release 0.8.0 does not report it.
 	Permitted bool `json:"permitted,omitempty"`
+	// Seeds are those of the replica's configuration. Release 0.10.0 does not report them.
+	Seeds []string `json:"seeds,omitempty"`
+	// Callers are the addresses of the replicas that have recently introduced themselves to this one.
+	Callers []string `json:"callers,omitempty"`
 }
 
 // A Lineage is what a recovery must know of the cluster that it replaces.
@@ -108,6 +131,7 @@ type RecoverResponse struct {
 	Records    int    `json:"records"`
 	EpochBase  uint64 `json:"epoch_base"`
 	WaitMillis int64  `json:"wait_ms"` // until it grants keys
+	Warning    string `json:"warning,omitempty"`
 }
 
 func (s *server) recoverCluster(ctx context.Context, _ *request, body *RecoverRequest) (any, error) {

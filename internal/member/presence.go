@@ -55,7 +55,7 @@ func openAnnounced(ctx context.Context, cfg Config) (*Member, error) {
 
 func (m *announced) Init(ctx context.Context) (httpapi.InitResponse, error) {
 	result, err := m.Node.Init(ctx)
-	return httpapi.InitResponse(result), err
+	return httpapi.InitResponse{ClusterID: result.ClusterID, Created: result.Created}, err
 }
 
 func (m *announced) Recover(context.Context, httpapi.RecoverRequest) (httpapi.RecoverResponse, error) {

@@ -187,6 +187,9 @@ func (l *autoRecoveryLoop) attempt(ctx context.Context, backoff int, operation f
 	defer cancel()
 	l.refusal = operation(ctx)
 	l.refusals++
+	if l.refusal == nil { // The store keeps the seeds from creating another cluster, so nothing waits for them.
+		l.peers.call(ctx, l.peers.seedAddrs(ctx), true)
+	}
 	pause := rand.N(time.Duration(backoff) * (time.Second + time.Since(began)))
 	if errors.Is(l.refusal, errUnprepared) {
 		l.log.Error("this replica cannot recover the cluster, and leaves that to the others", "error", l.refusal)

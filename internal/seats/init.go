@@ -1,6 +1,7 @@
 package seats
 
 import (
+	"cmp"
 	"context"
 	"math/rand/v2"
 	"slices"
@@ -16,8 +17,9 @@ const storeTimeout = 15 * time.Second
 
 var errRival = refuse("another replica is running an init or a recovery: wait for it, and repeat the command if it fails")
 
-// operate runs an init or a recovery. The replica announces that in its status before it
-// surveys the others, so of two replicas that reach each other, at most one proceeds.
+// operate runs an init or a recovery. The replica announces that in its status, and introduces
+// itself to the seeds, before it surveys the others. Of two replicas that share a running seed, at
+// most one therefore proceeds. With automatic recovery, the store's record ensures that instead.
 func (r *recoverer) operate(ctx context.Context, ask func(context.Context) survey, isRival func(httpapi.Status) bool, f func(survey) error) error {
 	if err := r.local.lock(ctx); err != nil {
 		return err
@@ -29,8 +31,8 @@ func (r *recoverer) operate(ctx context.Context, ask func(context.Context) surve
 	r.view.SetOperating(true)
 	defer r.view.SetOperating(false)
 	defer r.life.rhythm.stir()
-	found := ask(ctx)
-	if err := ctx.Err(); err != nil { // the survey is incomplete
+	found, err := r.surveyRivals(ctx, ask)
+	if err := cmp.Or(ctx.Err(), err); err != nil { // the survey is incomplete
 		return err
 	}
 	if slices.ContainsFunc(found.replicas, isRival) {
@@ -40,6 +42,27 @@ func (r *recoverer) operate(ctx context.Context, ask func(context.Context) surve
 		return refuse("a cluster may run at the seeds, which do not resolve: %v", found.lookupErr)
 	}
 	return f(found)
+}
+
+// surveyRivals returns a survey with every replica that has begun a command at one of the seeds.
+// A caller that does not respond may be cut off, or may have closed its port for a recovery. It counts
+// as dead only once it has stopped calling, and the seeds have forgotten it.
+func (r *recoverer) surveyRivals(ctx context.Context, ask func(context.Context) survey) (survey, error) {
+	if r.cfg.recorded() || r.local.unconfirmed.Load() { // A replica that ran alone already has its cluster.
+		return ask(ctx), nil
+	}
+	r.peers.call(ctx, r.peers.seedAddrs(ctx), true)
+	for began := time.Now(); ; sleep(ctx, searchInterval) {
+		overdue := time.Since(began) > callerMemory
+		found := ask(ctx)
+		i := slices.IndexFunc(found.callers, func(addr string) bool { return slices.Contains(found.absent, addr) })
+		switch {
+		case i < 0 || ctx.Err() != nil:
+			return found, nil
+		case overdue:
+			return found, refuse("the replica at %s calls a seed, and may have a cluster, but this replica cannot connect to it: repair the network, or stop that replica", found.callers[i])
+		}
+	}
 }
 
 func isOperating(s httpapi.Status) bool { return s.Seats.Operating }
@@ -53,6 +76,7 @@ func (r *recoverer) rivalsRecovery(s httpapi.Status) bool {
 // initialize creates the cluster. It changes nothing if the cluster works, and refuses if there is
 // any sign that one has existed.
 func (r *recoverer) initialize(ctx context.Context) (result httpapi.InitResponse, err error) {
+	r.awaitIntroductions(ctx)
 	for {
 		began := time.Now()
 		result, err = r.tryInit(ctx)
@@ -60,6 +84,18 @@ func (r *recoverer) initialize(ctx context.Context) (result httpapi.InitResponse
 			return result, err
 		}
 		sleep(ctx, rand.N(3*time.Since(began)+time.Second))
+	}
+}
+
+// awaitIntroductions gives an existing cluster the time to reach seeds that have only just started.
+// It leaves a caller with a short deadline most of its time.
+func (r *recoverer) awaitIntroductions(ctx context.Context) {
+	wait := introductionTime
+	if deadline, ok := ctx.Deadline(); ok {
+		wait = min(wait, time.Until(deadline)/4)
+	}
+	if r.peers.undecided() && !r.cfg.recorded() {
+		sleep(ctx, wait)
 	}
 }
 
@@ -103,7 +139,7 @@ func (r *recoverer) create(ctx context.Context, found survey) (result httpapi.In
 	base := bootstrap.EpochBase(time.Now().Add(correction))
 	created, err := r.local.node().Init(bootstrap.WithBase(ctx, base))
 	r.local.adopt(r.local.status()) // the cluster may exist despite an error
-	return httpapi.InitResponse(created), err
+	return httpapi.InitResponse{ClusterID: created.ClusterID, Created: created.Created}, err
 }
 
 func (r *recoverer) storedEpoch(ctx context.Context) (uint64, error) {

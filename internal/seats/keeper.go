@@ -122,6 +122,8 @@ func (k *Keeper) startLoops() {
 	k.life.repeat(membership.step)
 	discovery := &discoveryLoop{cfg: k.cfg, log: k.log, life: k.life, view: k.view, peers: k.peers, local: k.local, conn: k.conn, advisor: k.advisor}
 	k.life.repeat(discovery.step)
+	introduction := &introductionLoop{cfg: k.cfg, view: k.view, peers: k.peers, local: k.local, conn: k.conn}
+	k.life.repeat(introduction.step)
 	k.life.repeat(k.surplus.step)
 	k.life.repeat(k.conn.follow)
 	k.life.repeat(k.conn.probe)
@@ -164,13 +166,16 @@ func (k *Keeper) Done() <-chan struct{} { return k.life.working.Done() }
 func (k *Keeper) Err() error { return k.life.err() }
 
 // Init creates the cluster. It changes nothing if the cluster works, and refuses if there is
-// any sign that one has existed.
+// any sign that one has existed. It succeeds only once the seeds that respond know the cluster.
 func (k *Keeper) Init(ctx context.Context) (httpapi.InitResponse, error) {
 	result, err := k.recovery.initialize(ctx)
 	for began := time.Now(); err == nil && !k.MayGrant(); sleep(ctx, tick) {
 		if time.Since(began) > confirmTime || ctx.Err() != nil {
 			return httpapi.InitResponse{}, refuse("%s", k.advisor.noLeader())
 		}
+	}
+	if err == nil {
+		result.Warning, err = k.recovery.announce(ctx, result.ClusterID)
 	}
 	return result, err
 }

@@ -96,6 +96,9 @@ func (r *recoverer) startRecovery(req httpapi.RecoverRequest) (*recovery, error)
 		} else {
 			run.result, run.err = r.recover(ctx, req, mandate{})
 		}
+		if run.err == nil && req.Step == "" {
+			run.result.Warning, run.err = r.announce(ctx, run.result.ClusterID)
+		}
 		if run.err != nil {
 			run.err = refuse("%s", outcome.Reason(run.err)) // a caller would repeat an unknown outcome
 		}

@@ -12,7 +12,13 @@ import (
 	"example.com/tenure/internal/wire"
 )
 
-var _ httpapi.Keeper = (*Keeper)(nil)
+var (
+	_ httpapi.Keeper = (*Keeper)(nil)
+	_ httpapi.Seed   = (*Keeper)(nil)
+)
+
+// NoteCaller implements [httpapi.Seed].
+func (k *Keeper) NoteCaller(addr string) { k.peers.callers.add(addr) }
 
 // Attach implements [httpapi.Keeper].
 func (k *Keeper) Attach(status func() httpapi.Status) { k.local.currentStatus.Store(&status) }
@@ -86,6 +92,8 @@ func (k *Keeper) Seats() *httpapi.Seats {
 	s := &httpapi.Seats{Name: k.cfg.Name, Count: k.cfg.Count, Connected: connected, Closing: k.life.closing.Load(), AutoRecover: k.cfg.recorded(), Permits: k.cfg.recorded()}
 	s.Holders = []httpapi.Seat{} // JSON has empty lists, and not null
 	s.Voters = append([]string{}, k.view.Snapshot().Voters()...)
+	s.Seeds = k.cfg.Seeds
+	s.Callers = k.peers.callers.list()
 	for i, seat := range b {
 		if !seat.vacant() {
 			s.Holders = append(s.Holders, httpapi.Seat{Number: i, ID: seat.id, Addr: seat.addr, Domain: seat.domain})

@@ -33,12 +33,14 @@ const (
 	everyone = math.MaxInt
 )
 
-// A survey has the responses of the seeds, and of the voters that any of them names.
+// A survey has the responses of the seeds, of their callers, and of the voters that any of them names.
 type survey struct {
 	replicas     []httpapi.Status // with seats under this replica's name, without this one
 	fixed        []httpapi.Status // nodes without seats
 	unidentified map[string]error // by address: servers that accept a connection, but give no status
 	late         []httpapi.Status // the recent status of replicas that have now exceeded a timeout
+	absent       []string         // the addresses at which nothing runs
+	callers      []string         // the addresses of the replicas that have introduced themselves
 	clocks       clocks
 	seeds        []string // resolved
 	own          []string // the advertised address, resolved only for a confirmation
@@ -72,6 +74,7 @@ type surveyor struct {
 	sampled atomic.Uint32 // the position of the last sample of the seeds
 	last    atomic.Pointer[survey]
 	recent  responses
+	callers callers
 }
 
 func newSurveyor(cfg *Config, known *view.View, store *recordStore) *surveyor {
@@ -111,8 +114,8 @@ func (p *surveyor) surveyWithin(ctx context.Context, sample int, timeout time.Du
 				continue
 			}
 			asked[addr] = true
+			v := &visit{timeout: timeout, toCaller: slices.Contains(found.callers, addr) && !slices.Contains(found.seeds, addr)}
 			asking.Go(func() {
-				v := &visit{timeout: timeout}
 				s, err := p.learnFrom(ctx, addr, v)
 				mu.Lock()
 				defer mu.Unlock()
@@ -120,7 +123,9 @@ func (p *surveyor) surveyWithin(ctx context.Context, sample int, timeout time.Du
 					found.late = append(found.late, recent)
 				}
 				switch {
-				case isAbsent(err) || err == errOtherStore || s.Addr == p.cfg.Node.Advertise:
+				case isAbsent(err):
+					found.absent = append(found.absent, addr)
+				case err == errOtherEnvironment || s.Addr == p.cfg.Node.Advertise:
 				case err != nil:
 					found.unidentified[addr] = err
 				case s.Seats == nil:
@@ -144,6 +149,11 @@ func (p *surveyor) surveyWithin(ctx context.Context, sample int, timeout time.Du
 	mu.Lock()
 	found.seeds = seeds
 	ask(p.nextSample(seeds, sample))
+	mu.Unlock()
+	asking.Wait()
+	mu.Lock()
+	found.callers = p.callersToAsk(found, sample)
+	ask(found.callers)
 	mu.Unlock()
 	asking.Wait()
 	found.lookupErr = err
@@ -177,22 +187,26 @@ func (p *surveyor) nextSample(seeds []string, size int) []string {
 // learnFrom returns the status at an address. The view learns from it, and may change its cluster.
 // One response gives a replica its first cluster only if the store records that cluster.
 func (p *surveyor) learnFrom(ctx context.Context, addr string, v *visit) (httpapi.Status, error) {
-	ctx, cancel := context.WithTimeout(ctx, v.timeout)
-	defer cancel()
-	v.transport = p.web.Transport
-	web := *p.web
-	web.Transport = v
-	s, err := httpapi.ClientAt(&web, addr).Status(ctx)
+	s, err := p.statusAt(ctx, addr, v)
 	if err != nil {
 		return s, err
 	}
-	if p.view.HasOtherStore(s) {
-		return httpapi.Status{}, errOtherStore
+	if p.view.HasOtherStore(s) || v.toCaller && !p.acceptsCaller(s) {
+		return httpapi.Status{}, errOtherEnvironment
 	}
 	if recorded := p.store.watched().record; !p.undecided() || !recorded.absent() && s.ClusterID == recorded.ClusterID {
 		p.view.Learn(s)
 	}
 	return s, nil
+}
+
+func (p *surveyor) statusAt(ctx context.Context, addr string, v *visit) (httpapi.Status, error) {
+	ctx, cancel := context.WithTimeout(ctx, v.timeout)
+	defer cancel()
+	v.transport = p.web.Transport
+	web := *p.web
+	web.Transport = v
+	return httpapi.ClientAt(&web, addr).Status(ctx)
 }
 
 // resolve returns every address of every seed. A custom network resolves names itself.
@@ -228,7 +242,7 @@ func lookUpSeeds(ctx context.Context, seeds []string) ([]string, error) {
 	return slices.Concat(addrs...), cmp.Or(errs...)
 }
 
-var errOtherStore = errors.New("the replica belongs to a cluster that this store does not record")
+var errOtherEnvironment = errors.New("the replica has another store or other seeds")
 
 // checkRival refuses to start beside an unrelated cluster with the same name, unless the
 // replica's own cluster works too.

@@ -13,6 +13,7 @@ import (
 	"syscall"
 	"time"
 
+	"example.com/tenure/internal/httpapi"
 	"example.com/tenure/internal/wire"
 	"example.com/tenure/node"
 )
@@ -20,11 +21,17 @@ import (
 // A visit is one request for a status. It sees the parts of the response that the API's client hides.
 type visit struct {
 	timeout   time.Duration
+	caller    string // this replica's address, if it introduces itself
+	toCaller  bool   // only an introduction has led to the other replica
 	transport http.RoundTripper
 	date      time.Time // by the other replica's clock
 }
 
 func (v *visit) RoundTrip(request *http.Request) (*http.Response, error) {
+	if v.caller != "" {
+		request = request.Clone(request.Context())
+		request.Header.Set(httpapi.CallerHeader, v.caller)
+	}
 	response, err := v.transport.RoundTrip(request)
 	if err != nil {
 		return nil, err
