@@ -98,6 +98,8 @@ func (c *Config) resolveAlone() error {
 func (r *Replica) Ready() error { return r.node.Ready() }
 
 // Init creates the cluster, as 'tenure init' does. It changes nothing if the cluster exists.
+// With seeds, it takes a few seconds, because it waits until those that respond know the cluster.
+// The cluster may therefore exist after an error. If no seed responds, Init logs a warning.
 //
 // Call it on one replica, on an operator's request, and never at every start: replicas that
 // cannot find each other would each create a cluster.

@@ -48,7 +48,7 @@ func (r *recoverer) operate(ctx context.Context, ask func(context.Context) surve
 // A caller that does not respond may be cut off, or may have closed its port for a recovery. It counts
 // as dead only once it has stopped calling, and the seeds have forgotten it.
 func (r *recoverer) surveyRivals(ctx context.Context, ask func(context.Context) survey) (survey, error) {
-	if r.cfg.recorded() || r.local.unconfirmed.Load() { // A replica that ran alone already has its cluster.
+	if r.cfg.recorded() || r.local.unconfirmed.Load() || hasLeader(r.local.status()) { // In the last two cases, the command creates nothing.
 		return ask(ctx), nil
 	}
 	r.peers.call(ctx, r.peers.seedAddrs(ctx), true)
@@ -118,6 +118,9 @@ func (r *recoverer) create(ctx context.Context, found survey) (result httpapi.In
 	}
 	if i := slices.IndexFunc(all, knowsCluster); i >= 0 {
 		return result, refuse("replica %s belongs to cluster %s, which has no leader: start a majority of its voters, or run %s", all[i].ID, all[i].Seats.ClusterID, r.cfg.recoverCommand(r.cfg.Node.Advertise))
+	}
+	if len(found.foreign) > 0 && !r.cfg.recorded() {
+		return result, refuse("the replica at %s calls a seed, and may have a cluster, but has other seeds: give all replicas of one environment the same seeds, and each environment its own name or CA", found.foreign[0])
 	}
 	if len(found.fixed) > 0 {
 		return result, refuse("a node with fixed peers runs at %s: restart it with seeds, which keeps its cluster", found.fixed[0].Addr)

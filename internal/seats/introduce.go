@@ -3,6 +3,7 @@ package seats
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -21,8 +22,8 @@ const (
 	announceTimeout = 15 * time.Second
 )
 
-// call returns the status of each replica that responds, by address. The view learns nothing from
-// them. If introduce is set, each has noted this replica's address before it has responded.
+// call returns the status of each replica with this one's name, by address. The view learns nothing
+// from them. If introduce is set, each has noted this replica's address before it has responded.
 func (p *surveyor) call(ctx context.Context, addrs []string, introduce bool) map[string]httpapi.Status {
 	responded := make(map[string]httpapi.Status)
 	var mu sync.Mutex
@@ -34,7 +35,7 @@ func (p *surveyor) call(ctx context.Context, addrs []string, introduce bool) map
 				v.caller = p.cfg.Node.Advertise
 			}
 			s, err := p.statusAt(ctx, addr, v)
-			if err != nil || s.Seats == nil {
+			if err != nil || s.Seats == nil || s.Seats.Name != p.cfg.Name {
 				return
 			}
 			mu.Lock()
@@ -55,44 +56,53 @@ func (p *surveyor) seedAddrs(ctx context.Context) []string {
 // announce introduces the replica until every seed that can adopt a cluster has done so. It logs and
 // returns a warning if no seed knows the cluster then, so that no other replica can find it.
 func (r *recoverer) announce(ctx context.Context, cluster string) (warning string, err error) {
-	began := time.Now()
+	ctx, cancel := context.WithTimeout(ctx, announceTimeout)
+	defer cancel()
 	known := false
-	for pending := r.peers.seedAddrs(ctx); len(pending) > 0; {
-		responded := r.peers.call(ctx, pending, true)
-		if ctx.Err() != nil || time.Since(began) > announceTimeout {
-			return "", refuse("cluster %s exists, but the seed %s has not joined it: read that seed's status, and check that it can connect to %s; do not create another cluster",
-				cluster, pending[0], r.cfg.Node.Advertise)
-		}
-		pending = nil
-		for addr, s := range responded {
+	introduce := func(seeds []string) (pending []string) {
+		for addr, s := range r.peers.call(ctx, seeds, true) {
 			if s.Seats.ClusterID == cluster {
 				known = true
 			} else if r.mayAdopt(s) {
 				pending = append(pending, addr)
 			}
 		}
-		if len(pending) > 0 {
-			sleep(ctx, tick)
+		return pending
+	}
+	for pending := introduce(r.peers.seedAddrs(ctx)); len(pending) > 0; {
+		seed := pending[0]
+		sleep(ctx, tick)
+		pending = introduce(pending)
+		if ctx.Err() != nil {
+			return "", refuse("cluster %s has been created, but the seed %s has not joined it: read that seed's status, and check that it can connect to %s; do not create another cluster",
+				cluster, seed, r.cfg.Node.Advertise)
 		}
 	}
 	if known {
 		return "", nil
 	}
-	warning = fmt.Sprintf("no seed at %s knows cluster %s yet, so other replicas cannot find it: start a seed, or upgrade one that runs 0.10.0 or earlier; do not create another cluster",
+	warning = fmt.Sprintf("no seed at %s knows cluster %s yet, so other replicas cannot find it: a seed must run with the same seeds as this replica, and with a release after 0.10.0; do not create another cluster",
 		strings.Join(r.cfg.Seeds, ", "), cluster)
 	r.log.Warn("no seed knows the cluster", "advice", warning)
 	return warning, nil
 }
 
-// mayAdopt reports whether an introduction can bring a seed into this replica's cluster. A seed with
-// automatic recovery follows its store instead, which also keeps it from creating a second cluster.
+// mayAdopt reports whether a seed will join this replica's cluster. A seed with automatic recovery
+// leaves its cluster only for one that the store records.
 func (r *recoverer) mayAdopt(seed httpapi.Status) bool {
-	own := r.view.Lineage()
 	switch {
-	case !r.cfg.sharesSeed(seed):
+	case !r.cfg.sharesSeed(seed) || r.view.HasOtherStore(seed):
 		return false
 	case !knowsCluster(seed):
 		return true
 	}
-	return !seed.Seats.AutoRecover && related(own, seed.Seats.Lineage)
+	return (r.cfg.recorded() || !seed.Seats.AutoRecover) && related(r.view.Lineage(), seed.Seats.Lineage)
+}
+
+// seedKnows reports whether the last survey has found a seed that knows the cluster.
+func (r *recoverer) seedKnows(cluster string) bool {
+	found := r.peers.lastSurvey()
+	return slices.ContainsFunc(append(slices.Clip(found.replicas), r.local.status()), func(s httpapi.Status) bool {
+		return s.Seats.ClusterID == cluster && slices.Contains(found.seeds, s.Addr)
+	})
 }

@@ -133,11 +133,14 @@ func TestNewReplicaAtASeedsAddressIsNotDrawnIn(t *testing.T) {
 				cfg.Node.Dir += "-stranger"
 				c.differ(&cfg)
 				stranger := l.start(cfg)
+				if c.lostSeeds == 1 && l.initOn(without(l.running, stranger)...) > 0 {
+					l.Error("a repeated init has created a cluster")
+				}
 				time.Sleep(callerMemory)
 				if joined := stranger.Lineage().ClusterID; joined != "" {
 					l.Errorf("the replica has joined %s", joined)
 				}
-				if called := len(stranger.Seats().Callers) > 0; called != (c.lostSeeds == 2) {
+				if called := len(stranger.Seats().Callers) > 0; called != (c.lostSeeds == 2 && cfg.Name == "app") {
 					l.Errorf("its callers are %v", stranger.Seats().Callers)
 				}
 			})
@@ -160,5 +163,40 @@ func TestRestartWithSeedsThatAreSpares(t *testing.T) {
 			l.start(r.cfg)
 		}
 		l.checkOneCluster()
+	})
+}
+
+func TestSeedWithOtherSeedsCreatesNoSecondCluster(t *testing.T) {
+	simulate(t, func(l *lab) {
+		all := l.withTwoSeeds("EEE")
+		all[0].Seeds = []string{"r2:1"}
+		all[2].Seeds = []string{"r1:1"}
+		result, err := l.startAll(all)[2].Init(l.Context())
+		l.must(err)
+		if !strings.Contains(result.Warning, "the same seeds") {
+			l.Errorf("got %+v", result)
+		}
+		time.Sleep(2 * callerMemory)
+		if l.initOn(l.running[0]) > 0 {
+			l.Error("the seed has created a second cluster")
+		}
+	})
+}
+
+func TestManualRecoveryWaitsForSeedsThatFollowTheStore(t *testing.T) {
+	simulateWithStore(t, func(l storeLab) {
+		l.deploy(3)
+		seed := l.launchMany(1)[0]
+		cfg := l.config()
+		cfg.Seeds = []string{seed.cfg.Node.Advertise}
+		other := l.launch(cfg)
+		l.ready(seed, other)
+		time.Sleep(shortestRound)
+		l.lose(l.voters()...)
+		result, err := l.recover(other, httpapi.RecoverRequest{})
+		l.must(err)
+		if got := seed.Lineage().ClusterID; got != result.ClusterID || result.Warning != "" {
+			l.Errorf("the seed has cluster %s after %+v", got, result)
+		}
 	})
 }

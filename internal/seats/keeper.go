@@ -174,7 +174,7 @@ func (k *Keeper) Init(ctx context.Context) (httpapi.InitResponse, error) {
 			return httpapi.InitResponse{}, refuse("%s", k.advisor.noLeader())
 		}
 	}
-	if err == nil {
+	if err == nil && (result.Created || !k.recovery.seedKnows(result.ClusterID)) {
 		result.Warning, err = k.recovery.announce(ctx, result.ClusterID)
 	}
 	return result, err

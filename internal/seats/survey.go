@@ -41,6 +41,7 @@ type survey struct {
 	late         []httpapi.Status // the recent status of replicas that have now exceeded a timeout
 	absent       []string         // the addresses at which nothing runs
 	callers      []string         // the addresses of the replicas that have introduced themselves
+	foreign      []string         // those of the callers that have this name, but seem to belong to another environment
 	clocks       clocks
 	seeds        []string // resolved
 	own          []string // the advertised address, resolved only for a confirmation
@@ -125,6 +126,8 @@ func (p *surveyor) surveyWithin(ctx context.Context, sample int, timeout time.Du
 				switch {
 				case isAbsent(err):
 					found.absent = append(found.absent, addr)
+				case err == errOtherEnvironment && v.toCaller && s.Seats != nil && s.Seats.Name == p.cfg.Name:
+					found.foreign = append(found.foreign, addr)
 				case err == errOtherEnvironment || s.Addr == p.cfg.Node.Advertise:
 				case err != nil:
 					found.unidentified[addr] = err
@@ -192,7 +195,7 @@ func (p *surveyor) learnFrom(ctx context.Context, addr string, v *visit) (httpap
 		return s, err
 	}
 	if p.view.HasOtherStore(s) || v.toCaller && !p.acceptsCaller(s) {
-		return httpapi.Status{}, errOtherEnvironment
+		return s, errOtherEnvironment
 	}
 	if recorded := p.store.watched().record; !p.undecided() || !recorded.absent() && s.ClusterID == recorded.ClusterID {
 		p.view.Learn(s)

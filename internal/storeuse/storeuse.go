@@ -97,7 +97,7 @@ func (u *User) Mark(ctx context.Context) {
 	u.renewIf(ctx, func(m mark) bool { return m.Fleet != u.Fleet || m.ClusterID != u.Cluster() })
 }
 
-// renewIf only logs a failure, because a replica must start on a full store, and has other reports of an outage.
+// renewIf returns no error, because a replica must start on a full store, and has other reports of an outage.
 func (u *User) renewIf(ctx context.Context, outdated func(mark) bool) {
 	ctx, cancel := context.WithTimeout(ctx, roundTimeout)
 	defer cancel()
@@ -105,8 +105,8 @@ func (u *User) renewIf(ctx context.Context, outdated func(mark) bool) {
 	if err == nil && outdated(m) {
 		_, err = u.write(ctx, mark{Fleet: u.Fleet, ClusterID: u.Cluster(), stored: m.stored})
 	}
-	if err != nil {
-		u.Log.Debug("cannot mark the store as used", "error", err)
+	if err != nil && m.Challenged && !errors.Is(err, clusterrecord.ErrChanged) {
+		u.Log.Warn("cannot respond to a replica that runs alone and is about to take this fleet's store; stop that replica", "error", err)
 	}
 }
 
