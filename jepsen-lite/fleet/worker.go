@@ -68,7 +68,7 @@ func (w *worker) describe(terms *history.Terms) {
 	case terms.Done:
 		w.rec.untested("jobs that never run or never end, jobs shorter than %v, and rare overlaps shorter than %v", 3*pollTime, history.ShortestOverlap)
 		w.rec.untested("overlaps after a pause or a delayed grant of the lock: no lock prevents them, so the job's writes need a fencing token")
-		w.rec.untested("a job that releases another replica's lock: it shows only if the TTL is at least 1s and all jobs last over %v", history.ShortestOverlap+5*pollTime)
+		w.rec.untested("a job that releases another replica's lock: it shows only if the TTL is at least 1s and most jobs last over %v", history.ShortestOverlap+5*pollTime)
 	case terms.Once:
 		w.rec.untested("jobs that never run, and different jobs that run at the same time: --once looks only for repeated IDs, so it passes jobs without any lock. If a job prints a line at its end, match that with --done")
 	default:
