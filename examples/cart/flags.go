@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"flag"
+	"os"
 	"path/filepath"
 	"time"
 
@@ -24,7 +25,9 @@ func options() *service.Options {
 	flag.BoolVar(&o.Insecure, "insecure", false, "allow -listen beyond loopback without -tls")
 	seeds := flag.String("seeds", "", "addresses of any replicas, as HOST:PORT,...")
 	tlsDir := flag.String("tls", "", "directory with node.crt, node.key and ca.crt, for mutual TLS between replicas")
-	_ = o.Parse(new(flag.FlagSet), nil) // This only reads the TENURE_ variables, whose errors Start reports.
+	if os.Getenv("JEPSEN_LITE_TENURE") != "" { // 'jepsen-lite run --tenure' has set the TENURE_ variables.
+		_ = o.Parse(new(flag.FlagSet), nil) // This only reads them, and Start reports their errors.
+	}
 	flag.Parse()
 
 	if *seeds != "" {
@@ -32,7 +35,7 @@ func options() *service.Options {
 	}
 	keepOldSettings(o) // a copy of this program omits this line
 	if len(o.Seeds) == 0 {
-		o.Peers = []node.Peer{{ID: o.ID, Addr: cmp.Or(o.NodeAdvertise, o.NodeListen, "127.0.0.1:7400")}}
+		o.Peers = []node.Peer{{ID: "r1", Addr: cmp.Or(o.NodeAdvertise, o.NodeListen, "127.0.0.1:7400")}}
 		o.NodeAdvertise = ""
 	} else {
 		o.ShutdownDelay = cmp.Or(o.ShutdownDelay, 3*time.Second) // for a load balancer to notice that the replica is unready

@@ -35,8 +35,9 @@ func main() {
 	flag.StringVar(&options.Data, "data", "worker-data", "directory of this replica")
 	flag.DurationVar(&options.TTL, "ttl", 10*time.Second, "how long the partitions of a dead replica wait")
 	flag.BoolVar(&options.Insecure, "insecure", false, "allow addresses beyond loopback, without TLS")
-	_ = options.Parse(new(flag.FlagSet), nil) // This only reads the TENURE_ variables, whose errors Start reports.
-	options.Store = ""                        // The worker has no store, whatever TENURE_STORE says.
+	if os.Getenv("JEPSEN_LITE_TENURE") != "" { // 'jepsen-lite run --tenure' has set the TENURE_ variables.
+		_ = options.Parse(new(flag.FlagSet), nil) // This only reads them, and Start reports their errors.
+	}
 	flag.Parse()
 	if flag.NArg() > 0 {
 		log.Fatalf("unexpected argument %q; see -help", flag.Arg(0))
