@@ -18,6 +18,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"example.com/tenure/internal/chaosenv"
 	"example.com/tenure/internal/input"
 	jepsenlite "example.com/tenure/jepsen-lite"
 )
@@ -169,6 +170,9 @@ func (rejection) Is(target error) bool { return target == jepsenlite.ErrRejected
 func (c *httpClient) interpret(e endpoint, header http.Header, body []byte) (found jepsenlite.Values, err error) {
 	if len(body) > maxResponse {
 		return found, fmt.Errorf("it is larger than %d bytes", maxResponse)
+	}
+	if epochs := header[chaosenv.EpochHeader]; len(epochs) > 1 && header.Get(chaosenv.OwnerHeader) != "" {
+		header[chaosenv.EpochHeader] = epochs[1:] // The handler has added its own epoch after the fleet's.
 	}
 	found.Owner = field(header, body, c.owner)
 	if text := field(header, body, c.epoch); text != "" {

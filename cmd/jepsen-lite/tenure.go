@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -57,22 +58,23 @@ func (s *replicas) inherited() []string {
 	return slices.DeleteFunc(os.Environ(), func(entry string) bool { return s.tenure && strings.HasPrefix(entry, "TENURE_") })
 }
 
-// setTenure supplies the defaults of --ready and --init.
+// setTenure supplies the default of --ready, and adds the creation of the cluster to --init.
 func (s *service) setTenure() {
 	c := &s.config
 	if c.Ready == nil {
 		c.Ready = s.checkReady
 		s.ready = endpoint{method: http.MethodGet, url: "http://{addr3}/readyz"}
 	}
-	create := c.Init
-	if create == nil {
-		create = s.createCluster
-	}
+	pending := c.Init // The command of --init must not run again after it has succeeded.
 	c.Init = func(ctx context.Context, r jepsenlite.Replica) error {
-		if err := s.awaitAdmin(ctx, r); err != nil {
-			return err
+		var commandErr error
+		if pending != nil {
+			commandErr = pending(ctx, r)
 		}
-		return create(ctx, r)
+		if commandErr == nil {
+			pending = nil
+		}
+		return cmp.Or(commandErr, s.createCluster(ctx, r)) // The command may have failed for lack of a cluster.
 	}
 }
 
@@ -97,13 +99,16 @@ func (s *service) awaitAdmin(ctx context.Context, r jepsenlite.Replica) error {
 // createCluster does what 'tenure init' does. Unlike AutoRecover, that needs no store, and leaves
 // the program's behavior under faults as it is in production.
 func (s *service) createCluster(ctx context.Context, r jepsenlite.Replica) error {
+	if err := s.awaitAdmin(ctx, r); err != nil {
+		return err
+	}
 	client, err := httpapi.NewClient(r.Listen[nodePort])
 	if err != nil {
 		return err
 	}
 	defer client.Close()
 	_, err = client.Init(ctx)
-	if err == nil || s.checkReady(ctx, r) == nil { // Replicas with AutoRecover create their own cluster.
+	if err == nil || s.checkReady(ctx, r) == nil { // AutoRecover or --init may have created the cluster.
 		return nil
 	}
 	return fmt.Errorf("%w. If the replicas use TLS, pass --init 'tenure init --addr {addr2}' with the flags for its certificates", err)

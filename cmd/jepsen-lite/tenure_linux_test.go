@@ -134,3 +134,24 @@ func TestReplayReplacesAStartCommandWithoutPlaceholders(t *testing.T) {
 		}
 	}
 }
+
+func TestInitCommandDoesNotReplaceTheCreationOfTheCluster(t *testing.T) {
+	t.Parallel()
+	const failsOnce = "printf x >>{shared}/../tries; grep -q xx {shared}/../tries"
+	code, out, dir := runWrites(t, "--tenure", "--start-timeout=1m", "--init", failsOnce, "--", "test-service")
+	tries, _ := os.ReadFile(filepath.Join(dir, "tries"))
+	if code != exitValid && code != exitUnknown || len(tries) != 2 {
+		t.Errorf("exit code %d after %d tries:\n%s", code, len(tries), out)
+	}
+}
+
+func TestEpochThatAHandlerAddsTakesPrecedence(t *testing.T) {
+	s, err := parseService(strings.Fields("--write=http://{addr}/{key} -- shop"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	found, err := s.interpret(s.write, http.Header{"Tenure-Epoch": {"900", "7"}, "Jepsen-Lite-Owner": {"r2"}}, nil)
+	if err != nil || found.Ack != (jepsenlite.Ack{Epoch: 7, Owner: "r2"}) {
+		t.Errorf("got %+v, %v", found.Ack, err)
+	}
+}

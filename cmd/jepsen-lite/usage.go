@@ -56,7 +56,8 @@ flags of run with a COMMAND:
   --no-server-restart     omit the scenario that kills and restarts these servers
   --relay NAME=HOST:PORT  a server that is already running, which replicas reach at {relay:NAME}; repeatable
   --relay-host IP  where relays listen, for replicas in containers (default 127.0.0.1)
-  --init TEXT      shell command that creates the cluster; it runs for r1 until it succeeds
+  --init TEXT      shell command that creates the cluster; it runs for r1 until it succeeds.
+                   With --tenure, it need only do other work, such as creating tables
   --ready URL      must return 2xx before a new or restarted replica gets requests (default wait 5s after --init)
   --grace D        how long a replica may run after SIGTERM before it is killed (default 10s)
   --replace        rollouts start a replica with a new name, address and directory, and then stop an old one
