@@ -205,6 +205,7 @@ func Held(ctx context.Context) (token uint64, err error) {
 // Lease returns the lease of the innermost lock of ctx, or nil if ctx does not come from a lock.
 // Pass it to [example.com/tenure/sqlfence.TableOf.Seal]. If the lease is released, the lock is lost.
 // It is a [holder.OneOff] lease, so it does not suit code that relies on [holder.Lease.Live].
+// Locks do not support its methods Forget and ReleaseTo.
 func Lease(ctx context.Context) *holder.Lease {
 	innermost := holdingOf(ctx)
 	if innermost == nil {

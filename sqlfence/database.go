@@ -11,6 +11,7 @@ type dialect struct {
 	describe string // returns the layout of the column name, or "" if the table is missing
 	layout   string // the result of describe after create
 	raise    string // stores a key, an epoch and an owner, unless the key has that epoch or a higher one
+	evict    string // terminates the transactions of a key whose seal is below an epoch; only on PostgreSQL
 	read     string // returns a key's epoch and owner
 
 	// prepareSeal starts the transaction of a seal.
@@ -46,6 +47,8 @@ type pool[T, O any] interface {
 type transaction interface {
 	querier
 	commit(ctx context.Context) error
+	// rollback returns sql.ErrTxDone if the library has ended the transaction before.
+	rollback(ctx context.Context) error
 	// end rolls the transaction back unless it has been committed, and returns its connection to the pool.
 	end(ctx context.Context)
 }

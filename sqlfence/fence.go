@@ -2,6 +2,7 @@ package sqlfence
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 	"fmt"
 	"time"
@@ -20,8 +21,11 @@ type FenceOf[T, O any] struct {
 
 // Tx calls work at most once, in a transaction with the given options. It commits if work returns
 // nil, and rolls back if work fails or panics. A nil error means that every later owner will see
-// the transaction's writes. work may use savepoints, but must not end the transaction, which
-// statements such as CREATE TABLE and TRUNCATE also do on MySQL and MariaDB.
+// the transaction's writes.
+//
+// work may use savepoints, but must not call Tx or end the transaction, which statements such as
+// CREATE TABLE and TRUNCATE also do on MySQL and MariaDB. Tx cannot always detect that, and its
+// promises then do not hold.
 //
 // If the outcome of the commit is unknown, Tx releases the lease and returns a
 // [*tenure.UnavailableError] with MaybeApplied. The fence then refuses all transactions, a lock is
@@ -29,8 +33,9 @@ type FenceOf[T, O any] struct {
 // error, nothing was committed. The error matches [tenure.ErrFenced] if the lease is not held, or
 // if the database no longer has its seal. In the second case, Tx also releases the lease.
 //
-// Cancelling ctx rolls the transaction back. If the commit has begun, Tx instead waits for its
-// outcome for up to the [IdleTimeout], so that a client that leaves does not end the lease.
+// If ctx is cancelled or the lease ends, the transaction is rolled back, with pgx's own pool only
+// once work has returned. If the commit has begun, Tx instead waits for its outcome for up to the
+// [IdleTimeout], so that a client that leaves does not end the lease.
 func (f *FenceOf[T, O]) Tx(ctx context.Context, options O, work func(tx T) error) error {
 	held, cancel := f.lease.WithContext(ctx)
 	defer cancel(nil)
@@ -48,7 +53,11 @@ func (f *FenceOf[T, O]) Tx(ctx context.Context, options O, work func(tx T) error
 	// A library reports a cancellation in several ways, such as sql.ErrTxDone. A former owner may
 	// also see only that the server has closed its connection.
 	err = withCause(err, ctx.Err())
-	return withCause(err, context.Cause(held))
+	err = withCause(err, context.Cause(held))
+	if errors.Is(err, tenure.ErrFenced) {
+		return err
+	}
+	return withCause(err, f.lease.AssertHeld())
 }
 
 // An outcome says how far a transaction got.
@@ -91,6 +100,10 @@ func (f *FenceOf[T, O]) attempt(ctx context.Context, options O, work func(T) err
 		return refused, f.wrongSeal(epoch)
 	}
 	if err := work(native); err != nil {
+		rollbackErr := tx.rollback(txCtx)
+		if errors.Is(rollbackErr, sql.ErrTxDone) && txCtx.Err() == nil && !readOnly {
+			return inDoubt, f.unknownOutcome(fmt.Errorf("the function must leave Commit and Rollback to Tx: %w", err))
+		}
 		return failed, err
 	}
 
@@ -113,10 +126,15 @@ func (f *FenceOf[T, O]) attempt(ctx context.Context, options O, work func(T) err
 	case err == nil:
 		return committed, nil
 	case unknown && !readOnly:
-		return inDoubt, &tenure.UnavailableError{Key: f.lease.Key(), MaybeApplied: true, Err: err,
-			Reason: "the outcome of a SQL transaction is unknown, so its lease was released"}
+		return inDoubt, f.unknownOutcome(err)
 	}
 	return failed, err
+}
+
+// unknownOutcome does not wrap the cause, because a caller takes context.Canceled for a rollback.
+func (f *FenceOf[T, O]) unknownOutcome(cause error) error {
+	reason := fmt.Sprintf("the outcome of a SQL transaction is unknown, so its lease was released: %v", cause)
+	return &tenure.UnavailableError{Key: f.lease.Key(), MaybeApplied: true, Reason: reason}
 }
 
 // release closes the gate permanently. If the cluster does not respond, the lease expires instead.

@@ -61,7 +61,7 @@ func commitMySQL(ctx context.Context, tx transaction) (unknown bool, err error) 
 		return true, tx.commit(ctx)
 	}
 	if errors.Is(err, sql.ErrTxDone) || strings.Contains(err.Error(), savepoint) {
-		return true, fmt.Errorf("the transaction ended inside its function, which must return a deadlock's error and must not commit, as DDL does: %w", err)
+		return true, fmt.Errorf("the transaction ended early; return the error of a deadlock, and run no COMMIT or DDL inside Tx: %w", err)
 	}
-	return false, err
+	return false, fmt.Errorf("sqlfence: the connection failed before the commit, as it does with open rows or after the IdleTimeout: %w", err)
 }

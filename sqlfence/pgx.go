@@ -2,6 +2,7 @@ package sqlfence
 
 import (
 	"context"
+	"database/sql"
 	"fmt"
 	"reflect"
 
@@ -32,6 +33,7 @@ type (
 	nativePool[T, O any, R row, C any] interface {
 		nativeQuerier[R, C]
 		BeginTx(context.Context, O) (T, error)
+		Close() // This excludes *pgx.Conn, on which one transaction would commit another.
 	}
 	nativeTx[R row, C any] interface {
 		nativeQuerier[R, C]
@@ -62,6 +64,15 @@ type pgxTx[R row, C any] struct {
 
 func (t pgxTx[R, C]) commit(ctx context.Context) error {
 	return t.tx.Commit(ctx)
+}
+
+// rollback translates pgx.ErrTxClosed.
+func (t pgxTx[R, C]) rollback(ctx context.Context) error {
+	err := t.tx.Rollback(ctx)
+	if err != nil && err.Error() == "tx is closed" {
+		return sql.ErrTxDone
+	}
+	return err
 }
 
 func (t pgxTx[R, C]) end(ctx context.Context) {

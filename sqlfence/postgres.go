@@ -12,14 +12,27 @@ var postgres = &dialect{
 	describe: `SELECT coalesce(max(format_type(atttypid, atttypmod)), '') FROM pg_attribute
 		WHERE attrelid = to_regclass('tenure_fence') AND attname = 'name'`,
 	layout: "bytea",
-	raise: `INSERT INTO tenure_fence (name, epoch, owner) VALUES ($1, $2, $3)
+	// A repeated or late seal takes no lock, so it does not disturb the owner.
+	raise: `INSERT INTO tenure_fence (name, epoch, owner) SELECT $1::bytea, $2::bigint, $3::bytea
+		WHERE CASE WHEN ` + postgresSealed + ` THEN false ELSE pg_advisory_xact_lock(` + advisoryID + `) IS NOT NULL END
 		ON CONFLICT (name) DO UPDATE SET epoch = excluded.epoch, owner = excluded.owner WHERE tenure_fence.epoch < excluded.epoch`,
+	evict: `SELECT pg_terminate_backend(pid) FROM pg_locks WHERE NOT ` + postgresSealed + `
+		AND locktype = 'advisory' AND mode = 'ShareLock' AND granted
+		AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
+		AND objsubid = 1 AND ((classid::bigint << 32) | objid::bigint) = ` + advisoryID,
 	read:        `SELECT epoch, owner FROM tenure_fence WHERE name = $1`,
 	prepareSeal: preparePostgresSeal,
 	lock:        lockPostgres,
-	isConflict:  func(err error) bool { return sqlState(err) == "40001" },
+	isConflict:  func(err error) bool { return sqlState(err) == serializationFailure },
 	commit:      commitPostgres,
 }
+
+// postgresSealed is true if the key $1 has the epoch $2 or a higher one.
+const postgresSealed = `EXISTS (SELECT FROM tenure_fence WHERE name = $1 AND epoch >= $2)`
+
+// advisoryID names the advisory lock of the key $1, which is taken before its row lock. Safety needs
+// only the row lock. But new shared row locks overtake a waiting seal, and pg_locks does not list them.
+const advisoryID = `hashtextextended(encode($1, 'hex'), 'tenure_fence'::regclass::oid::bigint)`
 
 // postgresLimits is an expression that lowers the timeouts until the transaction ends, which is
 // safe behind PgBouncer. A setting of 0 means no timeout. A client that stops reading a result
@@ -33,7 +46,8 @@ const postgresLimits = `num_nulls(
 		ELSE set_config('lock_timeout', '%[2]d', true) END)`
 
 const (
-	postgresLock = `SELECT coalesce((SELECT epoch FROM tenure_fence WHERE name = $1 FOR SHARE), 0), ` + postgresLimits
+	postgresLock = `SELECT coalesce((SELECT epoch FROM tenure_fence WHERE name = $1 FOR SHARE), 0), ` + postgresLimits +
+		` WHERE pg_advisory_xact_lock_shared(` + advisoryID + `) IS NOT NULL`
 
 	// A read-only transaction may not lock a row, and does not need to. This query also makes the
 	// transaction read-only, in case that the library has ignored the option.
@@ -69,9 +83,10 @@ var (
 	// timeout. Other codes, such as that of a shutdown, can also follow a successful commit.
 	rollbackState = regexp.MustCompile(`^(22|23|P0|40001|40P01|55P03|25P03)`)
 
-	// rollbackText matches the errors of pgx and lib/pq for a commit after a failed statement. They
-	// have no code. If a driver changes its text, the commit counts as unknown, which is safe.
-	rollbackText = regexp.MustCompile(`(?i)commit unexpectedly resulted in rollback|could not complete operation in a failed transaction`)
+	// rollbackText matches the errors of pgx and lib/pq for a commit after a failed statement, or
+	// with open rows. They have no code. If a driver changes its text, the commit counts as unknown,
+	// which is safe. "conn closed" does not belong here, because pgx can report it after sending.
+	rollbackText = regexp.MustCompile(`(?i)^conn busy$|commit unexpectedly resulted in rollback|could not complete operation in a failed transaction`)
 )
 
 func commitPostgres(ctx context.Context, tx transaction) (unknown bool, err error) {
@@ -82,6 +97,11 @@ func commitPostgres(ctx context.Context, tx transaction) (unknown bool, err erro
 	rolledBack := rollbackState.MatchString(sqlState(err)) || rollbackText.MatchString(err.Error())
 	return !rolledBack, err
 }
+
+const (
+	serializationFailure = "40001"
+	lockTimeout          = "55P03"
+)
 
 // sqlState returns the code of an error from the server, or "".
 func sqlState(err error) string {

@@ -53,7 +53,7 @@ func (p sessionPool) begin(ctx context.Context, options *sql.TxOptions, l limits
 		return nil, nil, err
 	}
 	s := &sessionTx{sqlQuerier: sqlQuerier{tx}, tx: tx, conn: conn, restore: p.restore}
-	s.unwatch = context.AfterFunc(ctx, s.rollback)
+	s.unwatch = context.AfterFunc(ctx, func() { _ = s.rollback(ctx) }) // After a failure, end closes the connection.
 	return tx, s, nil
 }
 
@@ -77,8 +77,8 @@ func (s *sessionTx) commit(context.Context) error {
 	return s.finish(s.tx.Commit)
 }
 
-func (s *sessionTx) rollback() {
-	_ = s.finish(s.tx.Rollback) // After a failure, end closes the connection.
+func (s *sessionTx) rollback(context.Context) error {
+	return s.finish(s.tx.Rollback)
 }
 
 func (s *sessionTx) finish(commitOrRollback func() error) error {
@@ -94,7 +94,7 @@ func (s *sessionTx) finish(commitOrRollback func() error) error {
 func (s *sessionTx) end(ctx context.Context) {
 	defer s.conn.Close()
 	s.unwatch()
-	s.rollback()
+	_ = s.rollback(ctx)
 	if !s.ended { // Turning autocommit on would commit a transaction that is still open.
 		discard(s.conn)
 		return

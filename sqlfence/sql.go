@@ -55,6 +55,10 @@ func (t sqlTx) commit(context.Context) error {
 	return t.tx.Commit()
 }
 
+func (t sqlTx) rollback(context.Context) error {
+	return t.tx.Rollback()
+}
+
 func (t sqlTx) end(context.Context) {
 	_ = t.tx.Rollback() // It fails only if the transaction or its connection has ended.
 }

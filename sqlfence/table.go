@@ -73,7 +73,7 @@ func ensureTable(ctx context.Context, db querier, d *dialect) error {
 		}
 	}
 	if layout != d.layout {
-		value := fmt.Sprintf("tenure_fence, whose column name is %q", layout)
+		value := fmt.Sprintf(`tenure_fence, whose column "name" has the type %q`, layout)
 		return &tenure.InvalidError{Field: "table", Value: value, Bound: fmt.Sprintf("created with %q", d.create)}
 	}
 	return nil

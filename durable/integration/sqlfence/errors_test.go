@@ -29,7 +29,7 @@ func (s *site) wantOrdinary(o *owner, err error, text string) {
 func (s *site) wantUnknown(o *owner, err error) {
 	s.Helper()
 	s.wantError(err, tenure.ErrUnavailable, "may have been applied")
-	if errors.Is(err, tenure.ErrFenced) {
+	if errors.Is(err, tenure.ErrFenced) || errors.Is(err, context.Canceled) {
 		s.Errorf("an unknown outcome looks like a refusal: %v", err)
 	}
 	s.wantError(o.do(insert(0)), tenure.ErrFenced, "released")
@@ -137,6 +137,15 @@ func TestWorkThatCommits(t *testing.T) {
 	each(t, all, func(s *site) {
 		o := s.own(s.open())
 		s.wantUnknown(o, o.do(func(tx session) error { return tx.commit() }))
+		o = s.own(s.open())
+		s.wantUnknown(o, o.do(func(tx session) error { return cmp.Or(tx.commit(), errors.New("own")) }))
+	})
+}
+
+func TestOpenRowsAreOrdinary(t *testing.T) {
+	each(t, "pgxpool|mysql", func(s *site) {
+		o := s.own(s.open())
+		s.wantOrdinary(o, o.do(func(tx session) error { return tx.unread("SELECT 1") }), s.either("busy", "open rows"))
 	})
 }
 

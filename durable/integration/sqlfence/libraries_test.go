@@ -73,7 +73,7 @@ func TestDriverSettings(t *testing.T) {
 func TestPoolIsNoTransaction(t *testing.T) {
 	t.Parallel()
 	output, _ := exec.Command("go", "build", "./testdata/pool").CombinedOutput()
-	for _, want := range []string{"cannot use useDB", "cannot use usePool"} {
+	for _, want := range []string{"cannot use useDB", "cannot use usePool", "*pgx.Conn"} {
 		if !strings.Contains(string(output), want) {
 			t.Errorf("the compiler does not report %q:\n%s", want, output)
 		}

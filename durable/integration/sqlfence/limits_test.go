@@ -1,24 +1,96 @@
 package sqlfence_test
 
 import (
+	"bytes"
 	"context"
+	"database/sql"
 	"strings"
 	"testing"
 	"time"
 
+	"example.com/tenure"
 	"example.com/tenure/sqlfence"
 )
 
 const shortIdle = 2 * time.Second
 
-// succeed requires that a new owner can seal the key although the former owner stays paused.
+// succeed requires that the server frees the seal although the former owner stays paused. The
+// plain update shows that this needs no eviction.
 func (s *site) succeed(seals *table) {
 	s.Helper()
-	ctx, cancel := context.WithTimeout(s.Context(), 45*time.Second) // MySQL's own timeouts are longer.
-	defer cancel()
 	began := time.Now()
-	must(s, errorOf(seals.seal(ctx, s.acquire("k"))))
-	s.Logf("Seal took %v", time.Since(began))
+	must(s, errorOf(s.admin.ExecContext(s.patience(), "UPDATE tenure_fence SET owner = ''")))
+	s.own(seals)
+	s.Logf("the takeover took %v", time.Since(began))
+}
+
+// patience returns a context that ends before MySQL's default timeouts do.
+func (s *site) patience() context.Context {
+	ctx, cancel := context.WithTimeout(s.Context(), 45*time.Second)
+	s.Cleanup(cancel)
+	return ctx
+}
+
+func TestOwnerStopsInTheMiddleOfARequest(t *testing.T) {
+	each(t, perServer, func(s *site) {
+		stalled, stall := context.WithCancel(s.Context())
+		defer stall()
+		s.relay(func(request []byte) func() bool {
+			if bytes.Contains(request, []byte("stall")) {
+				stall()
+				<-s.Context().Done()
+			}
+			return nil
+		})
+		s.params = s.either("&default_query_exec_mode=exec", "")
+		seals, err := sqlfence.Open(s.Context(), s.db(), sqlfence.IdleTimeout(shortIdle))
+		must(s, err)
+		former, err := seals.Seal(s.Context(), s.acquire("k"))
+		must(s, err)
+		go former.Tx(s.Context(), nil, func(tx *sql.Tx) error {
+			large := strings.Repeat("x", 200_000) + "stall stall"
+			return errorOf(tx.ExecContext(s.Context(), s.either("SELECT length($1)", "SELECT length(?)"), large))
+		})
+		<-stalled.Done()
+		must(s, errorOf(seals.Seal(s.patience(), s.acquire("k"))))
+	})
+}
+
+func TestOnlyFormerOwnersAreEvicted(t *testing.T) {
+	each(t, onPostgres, func(s *site) {
+		seals := s.open()
+		impatient := s.open(sqlfence.IdleTimeout(shortIdle))
+		neighbor, err := seals.seal(s.Context(), s.acquire("other"))
+		must(s, err)
+		resumeNeighbor := s.pauseInside(neighbor, insert(1))
+		late := s.acquire("k")
+		o := s.own(seals)
+		resume := s.pauseInside(o, insert(2))
+		s.wantError(errorOf(impatient.seal(s.patience(), late)), tenure.ErrFenced, "")
+		must(s, errorOf(impatient.seal(s.patience(), o.lease)))
+		must(s, resume())
+
+		resume = s.pauseInside(o, insert(3))
+		must(s, errorOf(impatient.seal(s.patience(), s.acquire("k"))))
+		if resume() == nil {
+			s.Error("the former owner has committed")
+		}
+		must(s, resumeNeighbor())
+		s.wantItems(2)
+	})
+}
+
+func TestSealWaitsIfItMayNotEvict(t *testing.T) {
+	each(t, "^postgres", func(s *site) {
+		resume := s.pauseInside(s.own(s.open(sqlfence.IdleTimeout(shortIdle))), insert(1))
+		s.user = s.database
+		s.exec("CREATE USER " + s.user)
+		s.exec("GRANT SELECT, INSERT, UPDATE ON tenure_fence TO " + s.user)
+		s.own(s.open(sqlfence.IdleTimeout(shortIdle)))
+		if resume() == nil {
+			s.Error("the former owner has committed")
+		}
+	})
 }
 
 func TestSilentOwner(t *testing.T) {

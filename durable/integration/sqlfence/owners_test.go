@@ -11,6 +11,7 @@ import (
 
 	"example.com/tenure"
 	"example.com/tenure/holder/holdertest"
+	"example.com/tenure/lock"
 )
 
 // overlap hands a key over 100 times while its former owner keeps writing. Each owner numbers its
@@ -108,7 +109,33 @@ func TestSealDuringTheCheckIsNoSerializationFailure(t *testing.T) {
 	})
 }
 
-// On PostgreSQL, new shared locks overtake a waiting seal, so the gate must stop them.
+func TestTransactionsDoNotOvertakeAWaitingSeal(t *testing.T) {
+	each(t, all, func(s *site) {
+		seals := s.open()
+		former := s.own(seals)
+		resume := s.pauseInside(former, insert(1))
+		next := s.acquire("k")
+		sealed := start(func() error { return errorOf(seals.seal(s.Context(), next)) })
+		s.awaitLockWait()
+		ctx, cancel := context.WithTimeout(s.Context(), 300*time.Millisecond)
+		defer cancel()
+		s.wantError(former.tx(ctx, sql.TxOptions{}, insert(2)), context.DeadlineExceeded, "")
+		must(s, resume())
+		must(s, <-sealed)
+	})
+}
+
+func TestTransactionAfterUnlock(t *testing.T) {
+	each(t, perServer, func(s *site) {
+		ctx, unlock, err := lock.New(s.holder()).Lock(s.Context(), "k")
+		must(s, err)
+		o, err := s.open().seal(ctx, lock.Lease(ctx))
+		must(s, err)
+		unlock()
+		s.wantError(o.tx(ctx, sql.TxOptions{}, insert(1)), tenure.ErrFenced, "unlocked")
+	})
+}
+
 func TestClosedGateStopsTransactions(t *testing.T) {
 	each(t, all, func(s *site) {
 		seals := s.open()

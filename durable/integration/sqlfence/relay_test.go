@@ -14,6 +14,7 @@ func (s *site) relay(onRequest func(request []byte) func() bool) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	must(s, err)
 	s.Cleanup(func() { listener.Close() })
+	upstream := s.addr
 	s.addr = listener.Addr().String()
 	go func() {
 		for {
@@ -21,7 +22,7 @@ func (s *site) relay(onRequest func(request []byte) func() bool) {
 			if err != nil {
 				return
 			}
-			server, err := net.Dial("tcp", s.address())
+			server, err := net.Dial("tcp", upstream)
 			if err != nil {
 				client.Close()
 				continue

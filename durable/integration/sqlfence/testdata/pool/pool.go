@@ -1,4 +1,4 @@
-// Package pool must not compile, because it uses pools as transactions.
+// Package pool must not compile, because it uses pools as transactions, and a connection as a pool.
 package pool
 
 import (
@@ -17,4 +17,8 @@ func standard(ctx context.Context, fence *sqlfence.Fence, useDB func(*sql.DB) er
 
 func native(ctx context.Context, fence *sqlfence.FenceOf[pgx.Tx, pgx.TxOptions], usePool func(*pgxpool.Pool) error) error {
 	return fence.Tx(ctx, pgx.TxOptions{}, usePool)
+}
+
+func single(ctx context.Context, conn *pgx.Conn) {
+	sqlfence.OpenPgx(ctx, conn)
 }
