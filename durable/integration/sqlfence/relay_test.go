@@ -32,7 +32,7 @@ func (s *site) relay(onRequest func(request []byte) func() bool) {
 				if f := onRequest(request); f != nil {
 					onResponse.Store(&f)
 				}
-				return true
+				return s.server != "pgbouncer" || !bytes.HasPrefix(request, []byte(cancelRequest))
 			})
 			go forward(server, client, func([]byte) bool {
 				f := onResponse.Swap(nil)
@@ -41,6 +41,10 @@ func (s *site) relay(onRequest func(request []byte) func() bool) {
 		}
 	}()
 }
+
+// cancelRequest starts PostgreSQL's request to cancel a statement. A relay keeps it from PgBouncer,
+// whose version 1.18 can crash on it (github.com/pgbouncer/pgbouncer/issues/822).
+const cancelRequest = "\x00\x00\x00\x10\x04\xd2\x16\x2e"
 
 func forward(from, to net.Conn, pass func([]byte) bool) {
 	defer to.Close()

@@ -92,6 +92,9 @@ func newSite(t testing.TB, target target) *site {
 	s := &site{TB: t, target: target, addr: target.address(), connections: 16, cluster: holdertest.NewStore(nil)}
 	s.user = s.either("postgres", "root")
 	s.database = s.either("postgres", "")
+	if s.server == "pgbouncer" {
+		s.relay(func([]byte) func() bool { return nil }) // See cancelRequest.
+	}
 	server := s.db()
 	s.database = "d" + strings.ToLower(rand.Text())
 	_, err := server.Exec("CREATE DATABASE " + s.database)
