@@ -69,14 +69,15 @@ func TestReadme(t *testing.T) {
 		t.Fatal(err)
 	}
 
+	tested := plain(read(t, "examples/locktls/main.go") + read(t, "durable/integration/sqlfence/guide_test.go"))
 	script := readmeShell
 	for _, m := range regexp.MustCompile("(?s)```(\\w*)\n(.*?)```").FindAllStringSubmatch(read(t, "README.md"), -1) {
 		switch language, block := m[1], m[2]; language {
 		case "go":
 			if strings.HasPrefix(block, "package main") {
 				script += "cat >main.go <<'END'\n" + block + "END\n"
-			} else if !strings.Contains(plain(read(t, "examples/locktls/main.go")), plain(block)) {
-				t.Fatalf("examples/locktls lacks these lines:\n%s", block)
+			} else if !strings.Contains(tested, plain(block)) {
+				t.Fatalf("neither examples/locktls nor the tests of sqlfence have these lines:\n%s", block)
 			}
 		case "sh":
 			script += readmeStep(block)
