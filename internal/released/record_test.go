@@ -23,7 +23,11 @@ import (
 
 // challenged returns the store of a release in which a replica without a leader has begun a challenge.
 func (f *seatedFleet) challenged() *durable.Store {
-	return durable.New(durable.Dir(filepath.Join(f.dir, "challenged-store")))
+	name := "challenged-store"
+	if f.release == "a1d99891" { // In its first store, the replica was killed while it wrote the challenge.
+		name += "-2"
+	}
+	return durable.New(durable.Dir(filepath.Join(f.dir, name)))
 }
 
 // A clusterRecord is the part of the store's record that every release must read.

@@ -36,6 +36,7 @@ import (
 	_ "embed"
 	"errors"
 	"io"
+	"io/fs"
 	"os"
 	"path"
 	"path/filepath"
@@ -131,8 +132,21 @@ type entry struct {
 	data []byte // without the preallocated zeros that end a log segment
 }
 
+// read includes the archives COMMIT_N.tar.gz, which add to a recording, because an archive never changes.
 func read(release string) (entries []entry, err error) {
-	file, err := os.Open(filepath.Join(archives, release+".tar.gz"))
+	additions, _ := fs.Glob(os.DirFS(archives), release+"_*.tar.gz") // The pattern is valid.
+	for _, name := range append([]string{release + ".tar.gz"}, additions...) {
+		more, err := readArchive(name)
+		if err != nil {
+			return nil, err
+		}
+		entries = append(entries, more...)
+	}
+	return entries, nil
+}
+
+func readArchive(name string) (entries []entry, err error) {
+	file, err := os.Open(filepath.Join(archives, name))
 	if err != nil {
 		return nil, err
 	}
