@@ -200,3 +200,18 @@ func TestManualRecoveryWaitsForSeedsThatFollowTheStore(t *testing.T) {
 		}
 	})
 }
+
+// The failed connections stand for the moment in which the seed's own recovery has closed its port.
+func TestRecoveryWaitsForItsOnlySeed(t *testing.T) {
+	simulate(t, func(l *lab) {
+		all := l.withTwoSeeds("EEE")
+		other := l.start(all[2])
+		other.host.exhausted.Store(true)
+		time.AfterFunc(4*time.Second, func() { other.host.exhausted.Store(false) })
+		req := httpapi.RecoverRequest{OldCluster: UnknownCluster, LargestTTLMillis: 30_000, EpochAbove: 1 << 40}
+		if recovered := l.recoverOn(req, l.start(all[0])) + l.recoverOn(req, other); recovered != 1 {
+			l.Fatalf("the commands have recovered %d clusters", recovered)
+		}
+		l.checkOneCluster()
+	})
+}

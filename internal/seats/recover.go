@@ -34,6 +34,10 @@ const (
 // stepTimeout limits the wait for another replica's step, which continues regardless.
 const stepTimeout = time.Minute
 
+// reopenTime is how long a recovery waits if no seed responds. The only running seed may have closed
+// its port for its own recovery, which nothing else would reveal without a store's record.
+const reopenTime = 5 * time.Second
+
 const unscannedWarning = "recovering with the epochs that the replicas know, because the store is too large or unavailable"
 
 // errUnprepared marks a failure of the replica's own disk or data.
@@ -114,10 +118,15 @@ func (r *recoverer) startRecovery(req httpapi.RecoverRequest) (*recovery, error)
 // survey asks all seeds. If the old cluster's permits have ended, a frozen replica is harmless,
 // so the survey does not wait to distinguish it from a proxy.
 func (r *recoverer) survey(ctx context.Context, m mandate) survey {
-	if !m.challenged.Permits {
-		return r.peers.surveyFully(ctx)
+	if m.challenged.Permits {
+		return r.peers.survey(ctx, everyone)
 	}
-	return r.peers.survey(ctx, everyone)
+	for began := time.Now(); ; sleep(ctx, searchInterval) {
+		found := r.peers.surveyFully(ctx)
+		if r.cfg.recorded() || !found.allSeedsAbsent() || time.Since(began) >= reopenTime || ctx.Err() != nil {
+			return found
+		}
+	}
 }
 
 func (r *recoverer) recover(ctx context.Context, req httpapi.RecoverRequest, m mandate) (result httpapi.RecoverResponse, err error) {

@@ -51,6 +51,11 @@ type survey struct {
 // blind reports whether a seed may have unknown addresses.
 func (s survey) blind() bool { return isOutage(s.lookupErr) }
 
+// allSeedsAbsent is false if the replica is one of its own seeds, or has none.
+func (s survey) allSeedsAbsent() bool {
+	return len(s.seeds) > 0 && !slices.ContainsFunc(s.seeds, func(seed string) bool { return !slices.Contains(s.absent, seed) })
+}
+
 // usesPermits reports whether all replicas that have responded use permits.
 func (s survey) usesPermits() bool {
 	return len(s.fixed) == 0 && !slices.ContainsFunc(s.replicas, func(r httpapi.Status) bool { return !r.Seats.Permits })
