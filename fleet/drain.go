@@ -18,8 +18,10 @@ import (
 // or request hangs, Drain waits until its lease has expired. If ctx is cancelled, Drain
 // returns its error and leaves the remaining tenants to Close.
 //
-// Finite requests get time to finish, as Config.Patience describes. If ctx has a deadline, that
-// time ends 3 s before it. Allow 25 s, so that no request of up to 15 s is cancelled.
+// Unless Config.Patience is set, the deadline of ctx decides how long finite requests may run. A tenant
+// with a long request is served until that request ends, but at most until about 20 s before the deadline.
+// It then holds new requests while the running ones reach an age of up to 15 s. Allow 50 s, which also
+// leaves time to forward the held requests. Without a deadline, the hold begins after 4 s.
 //
 // An [OnDemand] tenant that has been idle for a minute is closed instead of moved.
 //

@@ -26,11 +26,11 @@ func (r *Replica) allowForGrace() {
 	}
 }
 
-// allowForRun extends the default ShutdownTimeout for a program that has raised Patience,
-// because its Run needs that long to stop.
-func (r *Replica) allowForRun(patience time.Duration) {
+// allowFor extends the default ShutdownTimeout for a program that has raised a limit of 5 s,
+// because its Run or its Close needs that long.
+func (r *Replica) allowFor(limit time.Duration) {
 	if r.options.defaultTimeout {
-		r.options.ShutdownTimeout += max(patience-fleet.DefaultPatience, 0)
+		r.options.ShutdownTimeout += max(limit-fleet.DefaultPatience, 0)
 	}
 }
 

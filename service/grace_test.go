@@ -103,7 +103,7 @@ func TestPatienceOfARunExtendsTheDefaultShutdown(t *testing.T) {
 		o, err := resolved(c.args...)
 		must(t, err)
 		r := &Replica{options: o}
-		r.allowForRun(c.patience)
+		r.allowFor(c.patience)
 		if r.options.ShutdownTimeout != c.timeout {
 			t.Errorf("%q with a Patience of %v: the timeout is %v, want %v", c.args, c.patience, r.options.ShutdownTimeout, c.timeout)
 		}

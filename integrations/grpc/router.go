@@ -144,6 +144,10 @@ func (r *Router[T]) Stream(srv any, ss grpc.ServerStream, info *grpc.StreamServe
 	}
 	_, hasDeadline := c.ctx.Deadline()
 	finite := hasDeadline || !info.IsServerStream // any other stream may be a subscription
+	drained := r.fleet.Drained()
+	if finite {
+		drained = r.fleet.LastCall()
+	}
 	return r.route(c, fleet.Call[T]{
 		Serve: func(ctx context.Context, t T, _ *holder.Lease) error {
 			in.stopKeeping()
@@ -157,7 +161,7 @@ func (r *Router[T]) Stream(srv any, ss grpc.ServerStream, info *grpc.StreamServe
 			return c.handled(gated.result(handler(srv, gated)))
 		},
 		Forward: func(_ context.Context, to fleet.Hop) (fleet.Outcome, error) {
-			return c.forwardStream(r.fleet.Drained(), finite, to, ss, in)
+			return c.forwardStream(drained, finite, to, ss, in)
 		},
 	})
 }

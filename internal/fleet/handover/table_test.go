@@ -3,7 +3,6 @@ package handover
 import (
 	"flag"
 	"fmt"
-	"math"
 	"os"
 	"strings"
 	"testing"
@@ -37,7 +36,7 @@ var reasons = []struct {
 	name string
 	Tenant
 }{
-	{"Balance or affinity", Tenant{Planned: true}},
+	{"Balance or affinity", Tenant{Planned: true, Optional: true}},
 	{"An operator's move or a cordon", Tenant{Planned: true}},
 	{"A shutdown of 30 s plus Grace", Tenant{Planned: true, Draining: true, DrainLeft: 25 * s}},
 	{"A shutdown of 60 s plus Grace", Tenant{Planned: true, Draining: true, DrainLeft: 50 * s}},
@@ -83,7 +82,7 @@ func table() string {
 				t.HasWaiters = true
 				t.DrainLeft += t.Grace
 				if reason.DrainLeft == 0 {
-					t.DrainLeft = math.MaxInt64
+					t.DrainLeft = NoDeadline
 				}
 				text += " | " + outcome(t, l)
 			}

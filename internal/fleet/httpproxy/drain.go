@@ -16,11 +16,16 @@ type Streams struct {
 	// tunnel ends once it has been silent for SocketIdle, unless that is 0.
 	Emptied    context.Context
 	SocketIdle time.Duration
-	// FinishTime is the age up to which a stream that is no subscription outlasts Proxy.Drained.
+	// Overdue is cancelled after Proxy.Drained, when the drain has no time left. A stream that is no
+	// subscription lasts until then, and at least until its age is FinishTime.
+	Overdue    context.Context
 	FinishTime time.Duration
 	// Cut is called for each stream that the drain ends.
 	Cut func(route string)
 }
+
+// LastCallTime is the end of a drain's time, in which forwarded long polls and streams are closed.
+const LastCallTime = 2 * time.Second
 
 type lastCallKey struct{}
 
@@ -67,6 +72,7 @@ func (a *attempt) limitAfterDrain() (release func()) {
 			uploading = a.body.stream != nil && a.arrived.ContentLength > 0 && a.body.stream.result() == nil
 			waits = outlasts(time.After(drainedPatiences*a.proxy.Patience), lastCall, responded)
 		}
+		waits = waits && outlasts(a.proxy.Streams.Overdue.Done(), lastCall, responded)
 		a.mu.Lock()
 		defer a.mu.Unlock()
 		if !waits || a.returned {
@@ -81,13 +87,17 @@ func (a *attempt) limitAfterDrain() (release func()) {
 	return func() { stop(); close(responded) }
 }
 
-// stopAfterDrain cancels a stream and calls interrupt, but first gives the stream finishTime from now.
-func (a *attempt) stopAfterDrain(finishTime time.Duration, interrupt func()) (release func()) {
-	due := time.Now().Add(finishTime)
+// stopAfterDrain cancels a stream and calls interrupt, but first gives a finite one time to end.
+func (a *attempt) stopAfterDrain(finite bool, interrupt func()) (release func()) {
+	drained, due := a.proxy.Drained, time.Now()
+	if finite {
+		drained = a.proxy.Streams.Overdue
+		due = due.Add(a.proxy.Streams.FinishTime)
+	}
 	ended, finished := make(chan struct{}), make(chan struct{})
 	stop := context.AfterFunc(a.proxy.Streams.Emptied, func() {
 		defer close(finished)
-		if outlasts(a.proxy.Drained.Done(), a.lastCall(), ended) && outlasts(time.After(time.Until(due)), a.lastCall(), ended) {
+		if outlasts(drained.Done(), a.lastCall(), ended) && outlasts(time.After(time.Until(due)), a.lastCall(), ended) {
 			a.proxy.Streams.Cut(a.r.Pattern)
 			a.cancel()
 			interrupt()

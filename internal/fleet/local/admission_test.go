@@ -5,6 +5,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"example.com/tenure/internal/fleet/handover"
 )
 
 // tryEnter returns nil if the request has to wait.
@@ -20,12 +22,14 @@ func TestHoldIsQuietAfterTheLastRequest(t *testing.T) {
 	for _, order := range [][]int{{0, 1, 2}, {0, 2, 1}, {1, 0, 2}, {1, 2, 0}, {2, 0, 1}, {2, 1, 0}} {
 		a := new(admission)
 		var running []*request
-		for range order {
+		for i := range order {
 			running = append(running, tryEnter(t.Context(), a, Query{}))
+			running[i].timeout = time.Duration(i) // identifies it
+			running[i].ctx.Context = t.Context()
 		}
 		quiet := a.hold()
 		for _, i := range order {
-			if isClosed(quiet) || !a.contains(func(r *request) bool { return r == running[i] }) || tryEnter(t.Context(), a, Query{}) != nil {
+			if isClosed(quiet) || !a.contains(func(q handover.Request) bool { return q.Timeout == running[i].timeout }) || tryEnter(t.Context(), a, Query{}) != nil {
 				t.Fatalf("%v: the hold is wrong before request %d leaves", order, i)
 			}
 			a.leave(running[i])

@@ -82,7 +82,7 @@ func (p *planning) movable() []tenantsByWeight {
 	for _, stays := range []bool{true, false} { // the last ones are taken first
 		for i := range p.Tenants {
 			t := &p.Tenants[i]
-			if t.Stays != stays || t.At < 0 || t.Moving || t.Tried || !p.Replicas[t.At].Target {
+			if t.Stays != stays || t.At < 0 || t.Moving || t.Tried || t.Kept || !p.Replicas[t.At].Target {
 				continue
 			}
 			s := &movable[t.At]

@@ -2,7 +2,9 @@ package planner
 
 import (
 	"context"
+	"maps"
 	"slices"
+	"sync"
 	"time"
 
 	"example.com/tenure/holder"
@@ -24,6 +26,7 @@ type proposal struct {
 	lease *holder.Lease // of the key that says so
 	epoch uint64        // of the tenure that it ends
 	to    string        // an owner: a peer is one table's, and there is a new table whenever the watch falls behind
+	why   placement.Reason
 	since time.Time
 	ready time.Time // since when only the owner is awaited; zero before
 }
@@ -102,18 +105,25 @@ func (p *Planner) propose(ctx context.Context) {
 		if before, ok := p.proposed[m.tenant]; ok { // to a replica that has stopped since
 			over = append(over, before.lease)
 		}
-		p.proposed[m.tenant] = proposal{lease: r.Lease, epoch: m.epoch, to: m.to, since: time.Now()}
+		p.proposed[m.tenant] = proposal{lease: r.Lease, epoch: m.epoch, to: m.to, why: m.why, since: time.Now()}
 	}
 	p.Work.ReleaseAll(over)
 }
 
 // settleMoves ends the proposals that have come true, and those that won't.
 func (p *Planner) settleMoves() {
+	maps.DeleteFunc(p.kept, func(_ string, proposed time.Time) bool { return time.Since(proposed) > 2*(p.MoveTime+p.Quiet) })
 	var over []*holder.Lease
 	p.WithTable(func(table *state.Table) {
+		busy := sync.OnceValue(table.WithLongRequests)
 		for name, m := range p.proposed {
 			t, to := table.Tenant(name), table.Peer(m.to)
-			if t.Epoch != m.epoch || t.Abandoned() || !table.Takes(to) || to.Full || t.Retired || slices.Contains(t.Barred, to) || m.lease.Err() != nil || time.Since(m.since) > p.MoveTime {
+			// The target keeps waiting without the proposal, but then makes no second attempt.
+			kept := m.why == placement.Balance && !m.ready.IsZero() && time.Since(m.since) > p.MoveTime/2 && busy()(name)
+			if kept {
+				p.kept[name] = m.since
+			}
+			if kept || t.Epoch != m.epoch || t.Abandoned() || !table.Takes(to) || to.Full || t.Retired || slices.Contains(t.Barred, to) || m.lease.Err() != nil || time.Since(m.since) > p.MoveTime {
 				delete(p.proposed, name)
 				p.adapt(m, t.Owner == to)
 				over, p.moved = append(over, m.lease), true

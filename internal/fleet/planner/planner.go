@@ -40,7 +40,7 @@ type Config struct {
 
 // New returns a planner that does nothing until Run.
 func New(cfg Config) *Planner {
-	return &Planner{Config: cfg, fast: make(map[string]int), news: make(chan struct{}, 1)}
+	return &Planner{Config: cfg, fast: make(map[string]int), kept: make(map[string]time.Time), news: make(chan struct{}, 1)}
 }
 
 // A Planner is what the replica that plans knows beside the table.
@@ -64,16 +64,17 @@ type Planner struct {
 	unserved map[string]*holder.Lease // of the keys that say so, by tenant
 	unhad    []string                 // tenants that are listed, and that nobody ever had
 
-	backlog     map[string][]move   // planned moves that are not proposed yet, by target owner
-	fast        map[string]int      // recent fast moves, by target owner
-	revision    uint64              // of the table at the last plan
-	expires     time.Time           // when the last plan is outdated in any case
-	moved       bool                // a proposal has ended since the last plan
-	logged      []placement.Reason  // of the moves that are under way
-	quarantined []state.Quarantined // that were logged
-	firstList   time.Time           // when this planner first read the list
-	placed      bool                // every tenant of that list is visible to the other replicas
-	summary     []string            // keys that publish the weights
+	backlog     map[string][]move    // planned moves that are not proposed yet, by target owner
+	fast        map[string]int       // recent fast moves, by target owner
+	kept        map[string]time.Time // recent moves for balance that the owner has delayed, by tenant
+	revision    uint64               // of the table at the last plan
+	expires     time.Time            // when the last plan is outdated in any case
+	moved       bool                 // a proposal has ended since the last plan
+	logged      []placement.Reason   // of the moves that are under way
+	quarantined []state.Quarantined  // that were logged
+	firstList   time.Time            // when this planner first read the list
+	placed      bool                 // every tenant of that list is visible to the other replicas
+	summary     []string             // keys that publish the weights
 	signs       task.Signs
 }
 

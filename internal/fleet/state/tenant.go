@@ -95,6 +95,11 @@ func (t *Tenant) Free() bool {
 // Planned reports whether any planner has proposed a move.
 func (t *Tenant) Planned() bool { return len(t.plans) > 0 }
 
+// MustMove reports whether a proposed move does more than improve the placement.
+func (t *Tenant) MustMove() bool {
+	return slices.ContainsFunc(t.plans, func(p plannedMove) bool { return p.why != placement.Balance && p.why != placement.Affinity })
+}
+
 // Offer records which replica is expected to take the tenant; nil is none.
 func (t *Tenant) Offer(to *Peer, now time.Time) {
 	u := t.disturb()
