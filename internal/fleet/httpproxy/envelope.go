@@ -26,6 +26,7 @@ const (
 	keyRepeats = "n"     // NAME:COUNT, for a header whose last two values are equal
 	keyBodySum = "sum"   // checksum of the body after the sender's middleware
 	keyWantSum = "check" // the receipt must have a checksum
+	keyUnasked = "u"     // the owner can read a held body without admitting the request
 	keyTLS     = "tls"   // VERSION,CIPHER,PROTOCOL,SERVERNAME
 	keyCerts   = "certs" // the client's certificates
 	keyChain   = "chain" // one verified chain

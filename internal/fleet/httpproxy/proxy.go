@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"example.com/tenure/internal/fleet/link"
+	"example.com/tenure/internal/fleet/waiting"
 )
 
 const (
@@ -51,6 +52,7 @@ type Proxy struct {
 	Streams Streams
 
 	Local     *link.Local
+	Room      *waiting.Room
 	Transport http.RoundTripper
 	Replica   string
 	Addr      string

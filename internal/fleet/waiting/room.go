@@ -61,6 +61,20 @@ func (r *Room) Enter(size int) (leave func(), err error) {
 	}, nil
 }
 
+// Take reserves memory for a body that is read during a wait, and reports whether that much was free.
+func (r *Room) Take(bytes int64) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if bytes > r.free {
+		return false
+	}
+	r.free -= bytes
+	return true
+}
+
+// Return frees memory that Take has reserved.
+func (r *Room) Return(bytes int64) { r.Take(-bytes) }
+
 // Len returns the number of requests in the room.
 func (r *Room) Len() int {
 	r.mu.Lock()

@@ -1,0 +1,120 @@
+package httpproxy_test
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"fmt"
+	"io"
+	"net/http"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"example.com/tenure/fleet"
+	"example.com/tenure/holder"
+)
+
+// stalls make the tenant's requests wait for several seconds, and return the replica to send them to.
+var stalls = map[string]func(*rollout) *replica{
+	"held here":      func(s *rollout) *replica { s.holdRequests(); return s.old },
+	"held elsewhere": func(s *rollout) *replica { s.holdRequests(); return s.next },
+	"crash": func(s *rollout) *replica {
+		s.lapse()
+		s.old.server.Close()
+		time.Sleep(100 * time.Millisecond)
+		return s.next
+	},
+}
+
+func (s *rollout) holdRequests() {
+	go s.old.Do(s.Context(), "ann", func(context.Context, string) error { time.Sleep(14 * time.Second); return nil })
+	time.AfterFunc(100*time.Millisecond, s.cordon)
+	time.Sleep(2 * time.Second)
+}
+
+func TestOnlyAbandonedWritesAreDropped(t *testing.T) {
+	for name, stall := range stalls {
+		for _, size := range []int{100, 20_000, 700_000, 1 << 20} {
+			for _, framing := range []string{"length", "chunked", "expect"} {
+				t.Run(fmt.Sprint(name, "/", size, "/", framing), func(t *testing.T) {
+					body := make([]byte, size)
+					rand.Read(body)
+					var stored atomic.Int32
+					inRollout(t, "HTTP1", func(_ http.ResponseWriter, r *http.Request, _ string) {
+						if got, err := io.ReadAll(r.Body); err == nil && bytes.Equal(got, body) {
+							stored.Add(1)
+						}
+					}, func(s *rollout) {
+						at := stall(s)
+						for _, patience := range []time.Duration{2 * time.Second, time.Minute} {
+							ctx, cancel := context.WithTimeout(s.Context(), patience)
+							defer cancel()
+							r := must(http.NewRequestWithContext(ctx, "PUT", at.url(), bytes.NewReader(body)))
+							switch framing {
+							case "chunked":
+								r.ContentLength = -1
+							case "expect":
+								r.Header.Set("Expect", "100-continue")
+							}
+							if response, err := s.client.Do(r); err == nil {
+								response.Body.Close()
+							}
+						}
+						time.Sleep(5 * time.Second)
+						if s.runs.Load() != 1 || stored.Load() != 1 {
+							s.Errorf("%d writes have run, and %d had their whole body; want only the second", s.runs.Load(), stored.Load())
+						}
+					})
+				})
+			}
+		}
+	}
+}
+
+// The client sends the rest of its body only after the response has begun.
+func TestFullDuplexRequestSurvivesAWait(t *testing.T) {
+	for name, stall := range stalls {
+		t.Run(name, func(t *testing.T) {
+			inRollout(t, "HTTP1", func(w http.ResponseWriter, r *http.Request, _ string) {
+				http.NewResponseController(w).EnableFullDuplex()
+				flush("Content-Type", "text/plain")(w)
+				io.Copy(w, r.Body)
+			}, func(s *rollout) {
+				out, in := io.Pipe()
+				go io.WriteString(in, " first")
+				response := must(s.client.Post(stall(s).url(), "", out))
+				defer response.Body.Close()
+				io.WriteString(in, " second")
+				in.Close()
+				s.want(string(must(io.ReadAll(response.Body))), "row first second")
+			})
+		})
+	}
+}
+
+func TestAbandonedWriteDoesNotWaitForOpen(t *testing.T) {
+	s := newService(t)
+	ctx, disconnect := context.WithCancel(t.Context())
+	defer disconnect()
+	s.configure = func(c *fleet.Config[string]) {
+		c.Open = func(context.Context, string, *holder.Lease) (string, error) {
+			disconnect()
+			<-t.Context().Done()
+			return "", nil
+		}
+	}
+	left := make(chan error, 1)
+	s.routes = func(at *replica) http.Handler {
+		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			at.Handle(ann, sayName).ServeHTTP(w, r)
+			if r.Method == "PUT" {
+				left <- r.Context().Err()
+			}
+		})
+	}
+	s.client.Do(must(http.NewRequestWithContext(ctx, "PUT", s.join("owner").url(), bytes.NewReader(make([]byte, 30_000)))))
+	if <-left == nil {
+		t.Error("the request has waited until its deadline")
+	}
+}
