@@ -132,6 +132,12 @@ func (s *rollout) add(name string, cluster fleet.Cluster, serve plainHandler) *r
 		if r.URL.Query().Has("buffer") {
 			r.Body = io.NopCloser(bytes.NewReader(must(io.ReadAll(r.Body))))
 		}
+		if r.URL.Query().Has("hide") {
+			f.Wrap(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				handler.ServeHTTP(struct{ http.ResponseWriter }{w}, r)
+			})).ServeHTTP(w, r)
+			return
+		}
 		handler.ServeHTTP(w, r)
 	})
 	go server.Serve(f.Listener(must(s.network.Listen(name + ":80"))))
@@ -231,7 +237,10 @@ func TestCancelledResponses(t *testing.T) {
 		"buffered export":      {"GET", write("row"), nothing, repeated, ""},
 		"silent write":         {"POST", nothing, nothing, unknown, ""},
 		"write with a header":  {"POST", nothing, func(w http.ResponseWriter) { w.Header().Set("Stale", "1") }, unknown, ""},
-		"write with a status":  {"POST", nothing, func(w http.ResponseWriter) { w.WriteHeader(201) }, unknown, ""},
+		"write with a status":  {"POST", nothing, func(w http.ResponseWriter) { w.WriteHeader(201) }, "201 ", unknown},
+		"write that redirects": {"POST", nothing, func(w http.ResponseWriter) { w.WriteHeader(303) }, "303 ", unknown},
+		"status and a flush":   {"POST", nothing, func(w http.ResponseWriter) { w.WriteHeader(201); flush("A", "b")(w) }, "201 row", unknown},
+		"status of a stream":   {"POST", func(w http.ResponseWriter) { w.WriteHeader(202); flush("A", "b")(w) }, nothing, aborted, ""},
 		"write with a body":    {"POST", nothing, write("done"), unknown, ""},
 		"write that blames":    {"POST", nothing, func(w http.ResponseWriter) { w.WriteHeader(405) }, unknown, ""},
 		"write that fails":     {"POST", nothing, func(w http.ResponseWriter) { w.WriteHeader(502) }, "502 ", unknown},

@@ -123,6 +123,10 @@ var ordinaries = map[string]ordinary{
 	"too slow write":  {method: "POST", serve: respondsAfter(25*time.Second, 201), differs: "503 unavailable (may have been applied)"},
 	"too slow upload": {method: "PUT", upload: 25, serve: stores, differs: "503 "},
 	"too slow export": {method: "GET", serve: streams(25, "Content-Type", "text/csv"), differs: "aborted"},
+	"too slow upload that ignores its error": {method: "PUT", upload: 25, differs: "503 ", serve: func(w http.ResponseWriter, r *http.Request) {
+		io.Copy(io.Discard, r.Body)
+		w.WriteHeader(http.StatusCreated)
+	}},
 	"too slow write that asks for the cause": {method: "POST", differs: "503 ", serve: func(_ http.ResponseWriter, r *http.Request) {
 		for i := 0; i < 25 && context.Cause(r.Context()) == nil; i++ {
 			time.Sleep(time.Second)
@@ -268,6 +272,7 @@ func TestWaitUsesNoneOfTheServersTimeouts(t *testing.T) {
 				for _, at := range []*replica{s.old, s.next} {
 					for _, size := range []int{5, 50_000} {
 						s.drains.Go(func() { s.want(s.send("POST", at.url(), strings.Repeat("x", size)), fmt.Sprint("200 ", size)) })
+						s.drains.Go(func() { s.want(s.send("POST", at.url()+"?hide", strings.Repeat("x", size)), fmt.Sprint("200 ", size)) })
 					}
 				}
 			})

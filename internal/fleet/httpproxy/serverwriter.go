@@ -1,0 +1,51 @@
+package httpproxy
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"sync"
+	"time"
+)
+
+// A hiddenWriter sets the deadlines of the server's writer, which middleware without Unwrap hides.
+// A request that has waited would otherwise run after its WriteTimeout, and lose its response.
+type hiddenWriter struct {
+	mu      sync.Mutex
+	control *http.ResponseController // nil once the server has the writer back
+}
+
+type hiddenWriterKey struct{}
+
+// rememberWriter adds w to the request's context until forget is called. It changes the request
+// in place, as a ServeMux does, because outer middleware would not see the pattern of a copy.
+func rememberWriter(w http.ResponseWriter, r *http.Request) (forget func()) {
+	server, ok := r.Context().Value(http.ServerContextKey).(*http.Server)
+	if !ok || server.ReadTimeout <= 0 && server.WriteTimeout <= 0 {
+		return func() {}
+	}
+	hidden := &hiddenWriter{control: http.NewResponseController(w)}
+	*r = *r.WithContext(context.WithValue(r.Context(), hiddenWriterKey{}, hidden))
+	return func() {
+		hidden.mu.Lock()
+		defer hidden.mu.Unlock()
+		hidden.control = nil // The handler of an http.TimeoutHandler can outlast its request.
+	}
+}
+
+// deadlineSetter returns a function that applies set to w, or else to the writer that w hides.
+func deadlineSetter(w http.ResponseWriter, r *http.Request, set func(*http.ResponseController, time.Time) error) func(time.Time) error {
+	return func(t time.Time) error {
+		err := set(http.NewResponseController(w), t)
+		hidden, ok := r.Context().Value(hiddenWriterKey{}).(*hiddenWriter)
+		if !ok || !errors.Is(err, http.ErrNotSupported) {
+			return err
+		}
+		hidden.mu.Lock()
+		defer hidden.mu.Unlock()
+		if hidden.control == nil {
+			return err
+		}
+		return set(hidden.control, t)
+	}
+}
