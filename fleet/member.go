@@ -77,8 +77,10 @@ func (f *Fleet[T]) memberKey() string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	member := state.Member{Addr: f.cfg.Addr, Version: f.cfg.Version, Leaving: f.leaves()}
-	if len(f.keys.Member(f.me, member, f.attrs)) > tenure.MaxKeyBytes {
-		f.attrs.Del(state.AttrJoined) // it only saves moves
+	for _, optional := range []string{state.AttrJoined, buildAttr} {
+		if len(f.keys.Member(f.me, member, f.attrs)) > tenure.MaxKeyBytes {
+			f.attrs.Del(optional)
+		}
 	}
 	return f.keys.Member(f.me, member, f.attrs)
 }

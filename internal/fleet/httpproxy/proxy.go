@@ -57,6 +57,7 @@ type Proxy struct {
 	Replica   string
 	Addr      string
 	Version   string
+	Build     Build
 	Gateway   bool // the process serves no tenants, so its middleware differs from an owner's
 	Patience  time.Duration
 	TTL       time.Duration
@@ -77,6 +78,7 @@ type Target struct {
 	Addr    string
 	Advert  link.Advert
 	Version string
+	Build   Build
 }
 
 // peer returns the state for one process. Processes never share connections,

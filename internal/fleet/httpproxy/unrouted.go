@@ -26,6 +26,17 @@ func (a *attempt) unrouted(response *http.Response, got receipt) bool {
 	return bypassed && response.StatusCode < http.StatusBadRequest && a.otherVersion
 }
 
+// mayLackRoute reports whether a replica runs another version of this program. For a write, another
+// build is enough, because a program need not set its version, and a false success loses data.
+func (x *Exchange) mayLackRoute(to Target) bool {
+	return !x.proxy.Gateway && (to.Version != x.proxy.Version || !isSafe(x.r.Method) && x.proxy.Build.mayDiffer(to.Build))
+}
+
+// isSafe reports whether HTTP defines a method as read-only.
+func isSafe(method string) bool {
+	return method == http.MethodGet || method == http.MethodHead || method == http.MethodOptions || method == http.MethodTrace
+}
+
 // isExact reports whether a gateway's pattern names one route. Behind any other, the
 // owner decides which routes exist.
 func isExact(pattern string) bool {

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"example.com/tenure/fleet"
+	"example.com/tenure/internal/fleet/httpproxy"
 )
 
 // wrap020 is Fleet.Wrap with the receipt of 0.2.0.
@@ -100,6 +101,31 @@ func TestCatchAllOfAnotherVersion(t *testing.T) {
 		for path, want := range map[string]string{"/old": "200 owner", "/new": "503", "/moved": "503", "/limited": "429"} {
 			s.want(s.send("POST", "http://"+entry.addr+path, "data"), want)
 		}
+	}
+}
+
+func TestCatchAllOfAnotherBuild(t *testing.T) {
+	own := httpproxy.OwnBuild()
+	defer func() { httpproxy.OwnBuild = func() httpproxy.Build { return own } }()
+	if own == "" {
+		t.Fatal("the test's own build is unknown")
+	}
+	for build, want := range map[httpproxy.Build]string{own: "200", own + "0": "503", "": "503", "other.0": "200"} {
+		s := newService(t)
+		s.handshake = true
+		s.configure = func(c *fleet.Config[string]) {
+			httpproxy.OwnBuild = func() httpproxy.Build { return map[string]httpproxy.Build{"owner": build, "entry": own}[c.Replica] }
+		}
+		s.routes = func(at *replica) http.Handler {
+			if at.name == "entry" {
+				return at.Handle(ann, sayName)
+			}
+			return at.Wrap(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "index.html") }))
+		}
+		_, entry := s.start()
+		s.want(s.send("POST", entry.url(), "data"), want)
+		s.want(s.send("DELETE", entry.url(), ""), want)
+		s.want(s.send("GET", entry.url(), ""), "200 index.html")
 	}
 }
 
