@@ -21,6 +21,7 @@ import (
 	"example.com/tenure/internal/fleet/link"
 	"example.com/tenure/internal/fleet/local"
 	"example.com/tenure/internal/fleet/state"
+	"example.com/tenure/internal/fleet/task"
 )
 
 // A typed call crosses the hop as a POST to callPath on a verified connection. The
@@ -161,13 +162,19 @@ func (f *Fleet[T]) forwardCall(ctx context.Context, to Hop, c invocation) ([]byt
 	if c.builtin {
 		query.Set("builtin", "1")
 	}
+	var connected atomic.Bool
+	ctx, release := task.Outlast(ctx, func(hop context.Context) {
+		if connected.Load() {
+			task.Sleep(hop, task.HopSlack)
+		}
+	})
+	defer release()
 	ctx, cancel := context.WithCancelCause(context.WithValue(ctx, hopKey{}, to))
 	defer cancel(nil)
 	defer context.AfterFunc(to.Gone(), func() { cancel(errors.New("its leases have expired")) })()
 	defer context.AfterFunc(f.life, func() { cancel(ErrClosed) })()
 
 	// The transport repeats a POST only if it has written nothing of it.
-	var connected atomic.Bool
 	ctx = httptrace.WithClientTrace(link.ForRequest(ctx, ctx), &httptrace.ClientTrace{
 		GetConn: func(string) { connected.Store(false) },
 		GotConn: func(httptrace.GotConnInfo) { connected.Store(true) },
