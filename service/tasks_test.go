@@ -97,6 +97,9 @@ func TestShutdownWaitsForLocksInUse(t *testing.T) {
 	if _, _, err := r.Locks().TryLock(t.Context(), "job"); !errors.Is(err, holder.ErrClosed) {
 		t.Errorf("a stopping replica has asked for a lock: %v", err)
 	}
+	_, unlockInner, err := r.Locks().Lock(job, "account")
+	must(t, err)
+	unlockInner()
 	time.Sleep(100 * time.Millisecond)
 	if _, err := lock.Held(job); err != nil || job.Err() != nil {
 		t.Errorf("the shutdown has taken the lock of a running job: %v", err)
