@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"runtime"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -116,5 +117,42 @@ func TestAbandonedWriteDoesNotWaitForOpen(t *testing.T) {
 	s.client.Do(must(http.NewRequestWithContext(ctx, "PUT", s.join("owner").url(), bytes.NewReader(make([]byte, 30_000)))))
 	if <-left == nil {
 		t.Error("the request has waited until its deadline")
+	}
+}
+
+func TestDroppedSocketIsClosed(t *testing.T) {
+	s := newService(t)
+	s.routes = func(at *replica) http.Handler {
+		return at.Handle(ann, func(w http.ResponseWriter, _ *http.Request, _ string) error {
+			_, _, err := http.NewResponseController(w).Hijack()
+			return err
+		})
+	}
+	owner, got := s.own(s.join("owner")), make(chan string, 1)
+	go func() { got <- s.send("GET", owner.url(), "") }()
+	s.await("the connection is closed", func() bool {
+		runtime.GC()
+		return len(got) > 0
+	})
+	s.want(<-got, "error: ", "EOF")
+}
+
+func TestStreamsDoNotSlowABacklog(t *testing.T) {
+	for _, name := range []string{"held here", "crash"} {
+		var first, last atomic.Int64
+		inRollout(t, "HTTP1", func(w http.ResponseWriter, _ *http.Request, _ string) {
+			first.CompareAndSwap(0, time.Now().UnixMilli())
+			last.Store(time.Now().UnixMilli())
+			flush("Content-Type", "text/event-stream")(w)
+			time.Sleep(time.Second)
+		}, func(s *rollout) {
+			at := stalls[name](s)
+			for range 200 {
+				s.drains.Go(func() { s.want(s.send("GET", at.url(), ""), "200 row") })
+			}
+		})
+		if took := last.Load() - first.Load(); took >= 200 {
+			t.Errorf("%s: the streams have started over %d ms of virtual time", name, took)
+		}
 	}
 }

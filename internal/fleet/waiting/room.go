@@ -86,7 +86,7 @@ func (r *Room) Len() int {
 func (r *Room) Pacing() bool { return len(r.turns) > 0 }
 
 // AwaitTurn waits until a request may continue, or until ctx is cancelled. The request calls end
-// when it has finished, or before it waits again.
+// when it has finished or become a stream, or before it waits again. Further calls do nothing.
 func (r *Room) AwaitTurn(ctx context.Context) (end func()) {
 	select {
 	case r.turns <- struct{}{}:
