@@ -3,6 +3,8 @@ package cli
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -11,6 +13,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"example.com/tenure/auth"
 	"example.com/tenure/internal/input"
@@ -131,13 +134,22 @@ func readIssued(base string) (auth.Issued, error) {
 
 // writeIssued says which files it wrote.
 func (c *call) writeIssued(issued auth.Issued, base string) error {
+	pair, err := tls.X509KeyPair(issued.Cert, issued.Key)
+	if err != nil {
+		return err
+	}
+	cert, err := x509.ParseCertificate(pair.Certificate[0])
+	if err != nil {
+		return err
+	}
 	if err := writeNewPair(base, issued); err != nil {
 		return err
 	}
 	return c.did(struct {
-		Cert string `json:"cert"`
-		Key  string `json:"key"`
-	}{base + ".crt", base + ".key"}, "wrote %s.crt and %s.key", base, base)
+		Cert    string    `json:"cert"`
+		Key     string    `json:"key"`
+		Expires time.Time `json:"expires"`
+	}{base + ".crt", base + ".key", cert.NotAfter}, "wrote %s.crt and %s.key; the certificate expires on %s", base, base, cert.NotAfter.Format(time.DateOnly))
 }
 
 // writeNewPair writes both files or none.
