@@ -19,7 +19,8 @@ type receipt struct {
 	buffered       bool     // "buffered": the handler has returned
 	outside        bool     // "outside": the request did not reach Handle
 	length         bool     // "length": the handler set Content-Length itself
-	sum            string   // "sum=STATUS:LENGTH:CRC", if the envelope asked for it
+	size           int      // "size=BYTES" of a large buffered body, as a hint
+	sum            string   // "sum=...", if the envelope asked for it; see responseSum
 	unset          []string // "unset=NAME": a header that the handler removed
 }
 
@@ -37,6 +38,9 @@ func (r receipt) String() string {
 	}
 	if r.length {
 		b.WriteString(" length")
+	}
+	if r.size > smallBody {
+		b.WriteString(" size=" + strconv.Itoa(r.size))
 	}
 	if r.sum != "" {
 		b.WriteString(" sum=" + r.sum)
@@ -59,6 +63,8 @@ func parseReceipt(h http.Header) (r receipt) {
 			r.outside = true
 		case "length":
 			r.length = true
+		case "size":
+			r.size, _ = strconv.Atoi(value)
 		case "sum":
 			r.sum = value
 		case "unset":

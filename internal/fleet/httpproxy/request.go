@@ -164,7 +164,7 @@ func (a *attempt) negotiateEncoding(h http.Header, e *envelope) {
 	}
 	wrapped := !a.proxy.Gateway && !fromServer(reflect.TypeOf(a.w))
 	if wrapped {
-		e.add(keyWantSum, "1")
+		e.add(keyWantSum, quickSum)
 	}
 	transportAddsGzip := !a.peer.managed && first(h, "Accept-Encoding") == ""
 	if wrapped || transportAddsGzip || a.w.Header()["Content-Encoding"] != nil {
