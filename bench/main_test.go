@@ -52,6 +52,7 @@ func TestTinyRun(t *testing.T) {
 		"cycle/1 tenure 1/s", "cycle/1 etcd 1/s", "cycle/1 etcd-own-lease 1/s",
 		"cycle/4/p99 tenure ms", "handover tenure ms", "handover etcd ms", "handover/commits tenure commits",
 		"request/owner/64 net/http 1/s", "request/forwarded/1/vs-reverse-proxy tenure times",
+		"request/forwarded-tls/get-500kB/cpu-over-reverse-proxy-tuned tenure times as long",
 	} {
 		if !slices.ContainsFunc(got.Results, func(r report.Result) bool { return r.Name+" "+r.System+" "+r.Unit == want }) {
 			t.Errorf("no result %s among %+v", want, got.Results)

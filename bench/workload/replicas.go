@@ -166,6 +166,7 @@ type measurement struct {
 	count  int
 	rate   float64 // per second
 	median time.Duration
+	cpu    float64 // of the servers, in microseconds per request
 }
 
 // measure records a load's throughput, latency, failures, CPU time and allocations.
@@ -202,22 +203,23 @@ func (b *Bench) measure(l load) (measurement, error) {
 	}
 	slices.Sort(all)
 	rate := float64(len(all)) / took.Seconds()
+	cpu := float64((after.CPU - before.CPU).Microseconds()) / float64(len(all))
 	b.Results.Add(l.name, l.system, "1/s", rate)
 	b.Results.Add(l.name+"/p50", l.system, "ms", milliseconds(quantile(all, 0.5)))
 	b.Results.Add(l.name+"/p99", l.system, "ms", milliseconds(quantile(all, 0.99)))
-	b.Results.Add(l.name+"/replica-cpu", l.system, "µs", float64((after.CPU-before.CPU).Microseconds())/float64(len(all)))
+	b.Results.Add(l.name+"/replica-cpu", l.system, "µs", cpu)
 	b.Results.Add(l.name+"/replica-allocations", l.system, "per operation", float64(after.Allocations-before.Allocations)/float64(len(all)))
 	b.Results.Add(l.name+"/client-cpu", l.system, "µs", float64(ownCPU.Microseconds())/float64(len(all)))
 	b.Results.Add(l.name+"/failed", l.system, "requests", float64(failed.Load()))
-	return measurement{len(all), rate, quantile(all, 0.5)}, nil
+	return measurement{len(all), rate, quantile(all, 0.5), cpu}, nil
 }
 
 // compareLoads runs loads in many short turns, so that noise affects them equally,
-// and records the throughput of the first as a multiple of each other one's.
+// and records the throughput and the CPU time of the first as a multiple of each other one's.
 func (b *Bench) compareLoads(loads ...load) error {
 	const turnsPerRound = 3
 	for turn := range b.Rounds * turnsPerRound {
-		rates := make([]float64, len(loads))
+		results := make([]measurement, len(loads))
 		for n := range loads {
 			i := (n + turn) % len(loads)
 			loads[i].duration = b.Cycle / (2 * turnsPerRound)
@@ -225,10 +227,11 @@ func (b *Bench) compareLoads(loads ...load) error {
 			if err != nil {
 				return err
 			}
-			rates[i] = m.rate
+			results[i] = m
 		}
 		for i := 1; i < len(loads); i++ {
-			b.Results.Add(loads[0].name+"/vs-"+loads[i].system, loads[0].system, "times", rates[0]/rates[i])
+			b.Results.Add(loads[0].name+"/vs-"+loads[i].system, loads[0].system, "times", results[0].rate/results[i].rate)
+			b.Results.Add(loads[0].name+"/cpu-over-"+loads[i].system, loads[0].system, "times as long", results[0].cpu/results[i].cpu)
 		}
 	}
 	return nil

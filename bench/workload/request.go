@@ -2,9 +2,11 @@ package workload
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"math/rand/v2"
+	"os"
 	"slices"
 
 	"example.com/tenure/bench/cluster"
@@ -18,39 +20,67 @@ const warmTenants = 120
 // request compares a request at the owner with plain net/http, and a forwarded
 // request with httputil.ReverseProxy in front of plain net/http.
 func (b *Bench) request(ctx context.Context) error {
+	dir, err := os.MkdirTemp("", "request")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(dir)
+	if err := writeRequestFiles(dir); err != nil {
+		return err
+	}
 	return b.fleetOf(ctx, contender.Tenure, "request", func(ctx context.Context, c *cluster.Cluster) error {
-		pair, err := startReplicas(2, replica.Spec{System: replica.Listed, Fleet: "request", Servers: c.Addrs, Tenants: warmTenants})
-		if err != nil {
+		spec := replica.Spec{System: replica.Listed, Fleet: "request", Servers: c.Addrs, Tenants: warmTenants, Dir: dir}
+		if err := b.requestsOf(ctx, spec); err != nil {
 			return err
 		}
-		defer pair.kill()
-		baselines := make(map[string]*replica.Process)
-		var backend []string
-		for _, system := range []string{replica.Plain, replica.Proxy, replica.TunedProxy} {
-			one, err := startReplicas(1, replica.Spec{System: system, Servers: backend})
-			if err != nil {
-				return err
-			}
-			defer one.kill()
-			baselines[system] = one[0]
-			backend = []string{baselines[replica.Plain].Addr}
-		}
-		if err := pair.awaitOpen(ctx, warmTenants); err != nil {
-			return err
-		}
-		if err := b.profileReplicas("request", pair); err != nil {
-			return err
-		}
-		return b.compareRequests(ctx, pair[0], pair[1], baselines)
+		spec.Fleet = "request-tls"
+		spec.TLS = true
+		return b.requestsOf(ctx, spec)
 	})
 }
 
-func (b *Bench) compareRequests(ctx context.Context, owner, entry *replica.Process, baselines map[string]*replica.Process) error {
+// requestsOf starts two replicas and their peers, and compares them.
+func (b *Bench) requestsOf(ctx context.Context, spec replica.Spec) error {
+	pair, err := startReplicas(2, spec)
+	if err != nil {
+		return err
+	}
+	defer pair.kill()
+	baselines := make(map[string]*replica.Process)
+	var backend []string
+	for _, system := range []string{replica.Plain, replica.Proxy, replica.TunedProxy} {
+		one, err := startReplicas(1, replica.Spec{System: system, Servers: backend, Dir: spec.Dir, TLS: spec.TLS})
+		if err != nil {
+			return err
+		}
+		defer one.kill()
+		baselines[system] = one[0]
+		backend = []string{baselines[replica.Plain].Addr}
+	}
+	if err := pair.awaitOpen(ctx, warmTenants); err != nil {
+		return err
+	}
+	if err := b.profileReplicas(spec.Fleet, pair); err != nil {
+		return err
+	}
+	owner, entry := pair[0], pair[1]
 	owned, err := ownedBy(ctx, owner, warmTenants)
 	if err != nil {
 		return err
 	}
-	tenants, plain := slices.Collect(maps.Keys(owned)), baselines[replica.Plain]
+	tenants := slices.Collect(maps.Keys(owned))
+	forwarded, proxied := replicas{entry, owner}, replicas{baselines[replica.TunedProxy], baselines[replica.Plain]}
+	if spec.TLS {
+		return b.compareSizes(ctx, "forwarded-tls", tenants[0], forwarded, replica.TunedProxy, proxied)
+	}
+	return errors.Join(
+		b.compareRequests(ctx, tenants, owner, entry, baselines),
+		b.compareSizes(ctx, "owner", tenants[0], forwarded[1:], replica.Plain, proxied[1:]),
+		b.compareSizes(ctx, "forwarded", tenants[0], forwarded, replica.TunedProxy, proxied))
+}
+
+func (b *Bench) compareRequests(ctx context.Context, tenants []string, owner, entry *replica.Process, baselines map[string]*replica.Process) error {
+	plain := baselines[replica.Plain]
 	for _, callers := range []int{64, 1} {
 		through := func(name, system string, path ...*replica.Process) load {
 			return load{name: fmt.Sprintf("request/%s/%d", name, callers), system: system, callers: callers, servers: path, request: func() error {

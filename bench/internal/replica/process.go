@@ -51,6 +51,7 @@ type Spec struct {
 	Addr    string   // also its name
 	Servers []string // the lease cluster, or a proxy's backend
 	Tenants int      // for Listed; MaxOpen for Overloaded
+	TLS     bool     // between replicas, or from TunedProxy to Plain, with the certificates in Dir
 
 	// For the API of examples/notes:
 	Index      int // of this replica's node in Servers

@@ -1,12 +1,15 @@
 package replica
 
 import (
+	"crypto/tls"
 	"io"
 	"log"
 	"net/http"
 	"net/http/httputil"
 	"net/url"
 	"sync"
+
+	"example.com/tenure/auth"
 )
 
 func defaultProxy(backend string) *httputil.ReverseProxy {
@@ -15,9 +18,14 @@ func defaultProxy(backend string) *httputil.ReverseProxy {
 	return proxy
 }
 
-func tunedProxy(backend string) *httputil.ReverseProxy {
+// tunedProxy uses mutual TLS unless credentials is nil.
+func tunedProxy(backend string, credentials *auth.TLS) *httputil.ReverseProxy {
 	proxy := defaultProxy(backend)
-	proxy.Transport = &http.Transport{MaxIdleConnsPerHost: 256}
+	transport := &http.Transport{MaxIdleConnsPerHost: 256}
+	if credentials != nil {
+		transport.DialContext = (&tls.Dialer{Config: credentials.ReplicaConfig("")}).DialContext
+	}
+	proxy.Transport = transport
 	proxy.BufferPool = &bufferPool{sync.Pool{New: func() any { return new(buffer) }}}
 	return proxy
 }

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"context"
+	"crypto/tls"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -9,6 +10,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"path/filepath"
 	"runtime/debug"
 	"runtime/metrics"
 	"strconv"
@@ -16,6 +18,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"example.com/tenure/auth"
 	"example.com/tenure/bench/cluster"
 	"example.com/tenure/client"
 	"example.com/tenure/fleet"
@@ -27,6 +30,7 @@ type service struct {
 	Spec
 	mux                  http.ServeMux
 	listener             net.Listener
+	tls                  *auth.TLS // nil without Spec.TLS
 	opened, closed, slow atomic.Int64
 
 	mu       sync.Mutex
@@ -100,12 +104,21 @@ func (s *service) start() (err error) {
 		s.mux.HandleFunc("/notes/", func(http.ResponseWriter, *http.Request) {})
 	} else if handler, err = s.handler(); err == nil {
 		s.mux.Handle("POST /t/{tenant}", handler)
+		s.mux.Handle("/sized/{tenant}/{size}", handler)
+		s.mux.Handle("/logged/{tenant}/{size}", logged(handler))
 	}
 	go http.Serve(s.listener, &s.mux) // the load generator reports a failure
 	return err
 }
 
 func (s *service) handler() (http.Handler, error) {
+	if s.TLS {
+		files, err := auth.Files(filepath.Join(s.Dir, "node.crt"), filepath.Join(s.Dir, "node.key"), filepath.Join(s.Dir, "ca.crt"))
+		if err != nil {
+			return nil, err
+		}
+		s.tls = &auth.TLS{Credentials: files}
+	}
 	switch s.System {
 	case OnDemand:
 		return s.tenure(fleet.OnDemand(fleet.Demand{Idle: time.Hour, MaxOpen: 1_000_000}))
@@ -122,12 +135,15 @@ func (s *service) handler() (http.Handler, error) {
 	case ProtoActor:
 		return s.protoActor()
 	case Plain:
+		if s.TLS {
+			s.listener = tls.NewListener(s.listener, s.tls.ReplicaConfig(""))
+		}
 		activation := s.activate()
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { _ = s.respond(w, r, activation) }), nil
 	case Proxy:
 		return defaultProxy(s.Servers[0]), nil
 	case TunedProxy:
-		return tunedProxy(s.Servers[0]), nil
+		return tunedProxy(s.Servers[0], s.tls), nil
 	}
 	return nil, fmt.Errorf("unknown system %q", s.System)
 }
@@ -149,6 +165,10 @@ func (s *service) work(slow bool) {
 }
 
 func (s *service) respond(w http.ResponseWriter, r *http.Request, activation string) error {
+	if size := r.PathValue("size"); size != "" {
+		s.respondWithSize(w, r, size)
+		return nil
+	}
 	s.work(read(r))
 	_, err := io.WriteString(w, activation)
 	return err
@@ -162,7 +182,7 @@ func (s *service) tenure(tenants fleet.Tenants) (http.Handler, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	f, err := fleet.Join(ctx, fleet.Config[string]{
-		Name: s.Fleet, Cluster: c, Replica: s.Addr, Addr: s.Addr, Tenants: tenants, Quiet: time.Hour,
+		Name: s.Fleet, Cluster: c, Replica: s.Addr, Addr: s.Addr, Tenants: tenants, Quiet: time.Hour, TLS: s.tls,
 		Open:  func(context.Context, string, *holder.Lease) (string, error) { return s.activate(), nil },
 		Close: func(string) error { s.closed.Add(1); return nil },
 	})
