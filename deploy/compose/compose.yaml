@@ -7,6 +7,7 @@ services:
     command:
       - --seeds=counter:7400 # Docker resolves the service's name to all its containers
       - --auto-recover
+      - --shutdown-timeout=60s
       - --data=/data
       - --store=/store
       - --insecure-listen-beyond-loopback # only this host and these containers reach the network
@@ -15,6 +16,6 @@ services:
       - /data # one volume per container, which a re-created container keeps
       - store:/store
     restart: unless-stopped
-    stop_grace_period: 35s # more than --shutdown-timeout; the default is 10s
+    stop_grace_period: 65s # more than --shutdown-timeout; the default is 10s
 volumes:
   store:
