@@ -4,11 +4,17 @@ import (
 	"context"
 	"slices"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"example.com/tenure/holder"
 )
 
 func TestStopSkipsOnlyTheLocksThatATaskHasLeft(t *testing.T) {
+	synctest.Test(t, stopWithEachKindOfLock)
+}
+
+func stopWithEachKindOfLock(t *testing.T) {
 	h := new(holder.Holder)
 	Track(h)
 	defer Forget(h)
@@ -23,13 +29,12 @@ func TestStopSkipsOnlyTheLocksThatATaskHasLeft(t *testing.T) {
 	returned()
 	lock(task, "later")
 	cancel()
-	var awaited []string
-	unused := Of(h).Stop(t.Context(), func(key string) {
-		awaited = append(awaited, key)
-		unlock[key]()
+	inUse := Of(h).Stop(t.Context(), func(key string) {
+		if key != "left" {
+			time.AfterFunc(time.Minute, unlock[key])
+		}
 	})
-	slices.Sort(awaited)
-	if want := []string{"detached", "later", "leader", "outside"}; !unused || !slices.Equal(awaited, want) {
-		t.Errorf("Stop returned %t after waiting for %v, want %v", unused, awaited, want)
+	if !slices.Equal(inUse, []string{"left"}) {
+		t.Errorf("Stop has given up on %v", inUse)
 	}
 }

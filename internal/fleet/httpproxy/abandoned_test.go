@@ -10,6 +10,7 @@ import (
 	"runtime"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"example.com/tenure/fleet"
@@ -155,4 +156,74 @@ func TestStreamsDoNotSlowABacklog(t *testing.T) {
 			t.Errorf("%s: the streams have started over %d ms of virtual time", name, took)
 		}
 	}
+}
+
+func TestReadDeadlineAfterAWaitCancelsNothing(t *testing.T) {
+	for _, stall := range stalls {
+		inRollout(t, "HTTP1", func(w http.ResponseWriter, r *http.Request, _ string) {
+			http.NewResponseController(w).SetReadDeadline(time.Now().Add(time.Second))
+			io.Copy(io.Discard, r.Body)
+			respondsAfter(3*time.Second, 201)(w, r)
+		}, func(s *rollout) {
+			s.want(s.send("PUT", stall(s).url(), string(make([]byte, 30_000))), "201 done")
+		})
+	}
+}
+
+// A countedBody is the reader of some middleware, and counts the reads that are inside it.
+type countedBody struct {
+	io.ReadCloser
+	inside *atomic.Int32
+}
+
+func (b countedBody) Read(p []byte) (int, error) {
+	b.inside.Add(1)
+	defer b.inside.Add(-1)
+	return b.ReadCloser.Read(p)
+}
+
+func TestReadAheadLeavesMiddlewareInTime(t *testing.T) {
+	for _, gap := range []time.Duration{300 * time.Millisecond, time.Minute} {
+		var inside atomic.Int32
+		inRollout(t, "HTTP1", func(http.ResponseWriter, *http.Request, string) {
+			if gap < time.Second && inside.Load() > 0 {
+				t.Error("the handler has started during a read")
+			}
+		}, func(s *rollout) {
+			routes := s.next.server.Handler
+			s.next.server.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				r.Body = countedBody{r.Body, &inside}
+				routes.ServeHTTP(w, r)
+				if inside.Load() > 0 {
+					t.Error("a read has outlasted its request")
+				}
+			})
+			conn := must(s.dial(s.Context(), "", stalls["crash"](s).addr))
+			defer conn.Close()
+			io.WriteString(conn, "PUT / HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n")
+			for end := time.Now().Add(20 * time.Second); time.Now().Before(end); time.Sleep(gap) {
+				io.WriteString(conn, "1\r\nx\r\n")
+			}
+			if s.runs.Load() != 1 {
+				s.Errorf("%d runs, want 1", s.runs.Load())
+			}
+		})
+	}
+}
+
+func TestWriteDoesNotStartAfterTheSendersDeadline(t *testing.T) {
+	inRollout(t, "HTTP1", func(http.ResponseWriter, *http.Request, string) {}, func(s *rollout) {
+		entry := s.add("entry", s.store, nil)
+		must(0, fleet.Cordon(s.Context(), s.store, "svc", "entry"))
+		time.Sleep(time.Second)
+		synctest.Wait()
+		entry.server.Handler = http.TimeoutHandler(entry.server.Handler, time.Second, "timeout")
+		s.holdRequests()
+		time.AfterFunc(1100*time.Millisecond, func() { s.next.Close() }) // The owner then serves again.
+		s.want(s.send("PUT", entry.url(), "old"), "503 timeout")
+		time.Sleep(time.Minute)
+		if s.runs.Load() > 0 {
+			s.Error("the write has run")
+		}
+	})
 }

@@ -17,19 +17,20 @@ type envelope struct{ strings.Builder }
 
 // The keys of an envelope.
 const (
-	keyTenant  = "t"
-	keyRemote  = "r"
-	keyProto   = "p"     // omitted for HTTP/1.1
-	keyLength  = "l"     // ContentLength, if it differs on the hop
-	keyDelete  = "d"     // a header that the hop changed
-	keyHeader  = "h"     // NAME:VALUE, one of the original values of that header
-	keyRepeats = "n"     // NAME:COUNT, for a header whose last two values are equal
-	keyBodySum = "sum"   // checksum of the body after the sender's middleware
-	keyWantSum = "check" // the receipt must have a checksum
-	keyUnasked = "u"     // the owner can read a held body without admitting the request
-	keyTLS     = "tls"   // VERSION,CIPHER,PROTOCOL,SERVERNAME
-	keyCerts   = "certs" // the client's certificates
-	keyChain   = "chain" // one verified chain
+	keyTenant   = "t"
+	keyRemote   = "r"
+	keyProto    = "p"     // omitted for HTTP/1.1
+	keyLength   = "l"     // ContentLength, if it differs on the hop
+	keyDelete   = "d"     // a header that the hop changed
+	keyHeader   = "h"     // NAME:VALUE, one of the original values of that header
+	keyRepeats  = "n"     // NAME:COUNT, for a header whose last two values are equal
+	keyBodySum  = "sum"   // checksum of the body after the sender's middleware
+	keyWantSum  = "check" // the receipt must have a checksum
+	keyTimeLeft = "left"  // until the sender's deadline, after which the request must not start
+	keyUnasked  = "u"     // the owner can read a held body without admitting the request
+	keyTLS      = "tls"   // VERSION,CIPHER,PROTOCOL,SERVERNAME
+	keyCerts    = "certs" // the client's certificates
+	keyChain    = "chain" // one verified chain
 )
 
 func (e *envelope) add(key, value string) {

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 )
 
 // request builds the request that goes to the peer.
@@ -28,6 +29,9 @@ func (a *attempt) request(ctx context.Context) (*http.Request, error) {
 	e.WriteString(a.peer.id.Token)
 	e.add(keyTenant, a.Tenant)
 	e.add(keyRemote, r.RemoteAddr)
+	if deadline, ok := r.Context().Deadline(); ok {
+		e.add(keyTimeLeft, time.Until(deadline).String())
+	}
 	if r.Proto != out.Proto {
 		e.add(keyProto, r.Proto)
 	}
