@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -13,6 +14,8 @@ import (
 
 	"example.com/tenure"
 	"example.com/tenure/fleet"
+	"example.com/tenure/internal/fleet/operate"
+	"example.com/tenure/internal/fleet/state"
 )
 
 // drainWithin drains a replica with a deadline, and returns how long that took.
@@ -119,16 +122,38 @@ func TestBalanceCutsNoRequest(t *testing.T) {
 	}
 }
 
+// beginWaitingMove makes all tenants busy, adds the replica r2, and returns a tenant that is to move there.
+func (w *world) beginWaitingMove() string {
+	for _, name := range w.names {
+		go w.work(name, time.Hour, false)
+	}
+	time.Sleep(5 * time.Minute)
+	w.join("r2")
+	for ; ; time.Sleep(time.Second) {
+		if moves, _ := w.store.List(w.Context(), tenure.Listing{Prefix: "books/move/"}); len(moves.Views) > 0 {
+			return strings.TrimPrefix(moves.Views[0].Record.Key, "books/move/")
+		}
+	}
+}
+
+func TestOperatorOverridesAWaitingMove(t *testing.T) {
+	inWorld(t, 1, 2, asIs, func(w *world, _ []*replica) {
+		tenant, target := w.beginWaitingMove(), w.join("r3")
+		status, err := state.ReadStatus(w.Context(), w.store, "books")
+		w.must(err)
+		ctx, cancel := context.WithTimeout(w.Context(), 10*time.Second) // The request gets 4 s, and a second move follows.
+		defer cancel()
+		w.must(operate.Tenant{Cluster: w.store, Fleet: status, Name: tenant}.Move(ctx, "r3"))
+		time.Sleep(time.Second)
+		if w.ownerOf(tenant) != target {
+			w.Errorf("the loads are %v", w.loads())
+		}
+	})
+}
+
 func TestCordonEndsTheWaitOfAMoveForBalance(t *testing.T) {
 	inWorld(t, 1, 2, asIs, func(w *world, all []*replica) {
-		for _, name := range w.names {
-			go w.work(name, time.Hour, false)
-		}
-		time.Sleep(5 * time.Minute)
-		w.join("r2")
-		for moves := (tenure.Page{}); len(moves.Views) == 0; time.Sleep(time.Second) {
-			moves, _ = w.store.List(w.Context(), tenure.Listing{Prefix: "books/plan/"})
-		}
+		w.beginWaitingMove()
 		w.must(fleet.Cordon(w.Context(), w.store, "books", all[0].name))
 		time.Sleep(6 * time.Second)
 		if loads := w.loads(); loads["r2"] != 2 {
@@ -154,5 +179,45 @@ func TestCloseTimeoutCancelsNoRequestSooner(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		others[0].expect(tenant, 200)
 		running.Wait()
+	})
+}
+
+func TestLastReplicaDoesNotProlongItsDrain(t *testing.T) {
+	inWorld(t, 1, 2, asIs, func(w *world, all []*replica) {
+		go w.work(w.names[0], time.Hour, false)
+		time.Sleep(16 * time.Second)
+		if took := all[0].drainWithin(50 * time.Second); took > 5*time.Second {
+			w.Errorf("the drain took %v", took)
+		}
+	})
+}
+
+func TestWaitingMoveRarelyPausesItsTenant(t *testing.T) {
+	inWorld(t, 1, 2, asIs, func(w *world, all []*replica) {
+		var running sync.WaitGroup
+		var pauses atomic.Int32
+		w.join("r2")
+		for range 300 {
+			for _, name := range w.names {
+				running.Go(func() {
+					began := time.Now()
+					_ = all[0].Do(w.Context(), name, func(ctx context.Context, _ *book) error {
+						if time.Since(began) > 0 {
+							pauses.Add(1)
+						}
+						return nil
+					})
+				})
+				running.Go(func() {
+					time.Sleep(300 * time.Millisecond)
+					_ = all[0].Do(w.Context(), name, func(ctx context.Context, _ *book) error { return finish(ctx, 1500*time.Millisecond) })
+				})
+			}
+			time.Sleep(time.Second)
+		}
+		running.Wait()
+		if pauses.Load() > 10 { // Each attempt takes 30 s, and may cause one.
+			w.Errorf("%d requests have waited", pauses.Load())
+		}
 	})
 }

@@ -57,7 +57,12 @@ func (t Tenant) Move(ctx context.Context, replica string) error {
 	}
 	// A proposal counts while its owner runs, so it is held in the target's name.
 	return t.hold(ctx, to.Owner, t.keys().Plan(to.Owner, t.Name, Requested), func() (bool, error) {
-		if ended, err := t.ended(ctx, epoch); ended || err != nil {
+		ended, err := t.ended(ctx, epoch)
+		if ended && replica != "" { // An earlier move may have been waiting to take the tenant elsewhere.
+			owner, _, unserved := t.holder(ctx)
+			ended = unserved != nil || owner.Owner == to.Owner
+		}
+		if ended || err != nil {
 			return ended, err
 		}
 		bar, err := t.find(ctx, t.keys().Bar(to.Owner, t.Name))
