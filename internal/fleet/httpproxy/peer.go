@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/tls"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"net/url"
@@ -178,6 +179,15 @@ func (c *conn) Write(p []byte) (int, error) {
 		}
 	}
 	return n, err
+}
+
+// ReadFrom sends a large upload with half as many system calls as [io.Copy] needs.
+func (c *conn) ReadFrom(body io.Reader) (int64, error) {
+	var piece []byte
+	if limited, ok := body.(*io.LimitedReader); ok && limited.N > largeBody {
+		piece = make([]byte, 64<<10)
+	}
+	return io.CopyBuffer(struct{ io.Writer }{c}, body, piece)
 }
 
 func (c *conn) CloseWrite() error { return link.CloseWrite(c.Conn) }
