@@ -51,12 +51,25 @@ func misbehave(t *testing.T, dir string, late *sync.WaitGroup) func(http.Respons
 	}
 }
 
+// A slowWriter lets other requests run while it has a buffer, as a slow client does.
+type slowWriter struct{ http.ResponseWriter }
+
+func (w slowWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
+
+func (w slowWriter) Write(data []byte) (int, error) {
+	time.Sleep(time.Millisecond)
+	return w.ResponseWriter.Write(data)
+}
+
 // CI runs this test under the race detector.
 func TestReusedBuffersKeepClientsApart(t *testing.T) {
 	var clients, late sync.WaitGroup
 	s, dir := newService(t), t.TempDir()
 	s.handshake = true
-	s.routes = func(at *replica) http.Handler { return at.Handle(ann, misbehave(t, dir, &late)) }
+	s.routes = func(at *replica) http.Handler {
+		handler := at.Handle(ann, misbehave(t, dir, &late))
+		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { handler.ServeHTTP(slowWriter{w}, r) })
+	}
 	owner, entry := s.start()
 	var requests atomic.Int32
 	for i := range 8 {
