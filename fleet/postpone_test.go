@@ -40,7 +40,7 @@ func (r *replica) expectNoPause(tenant string, length time.Duration) {
 
 // A taker gives up after 30 s, and the drain closes its tenants itself after 35 s.
 func TestDrainUsesItsDeadline(t *testing.T) {
-	for _, left := range []time.Duration{12 * time.Second, 30 * time.Second, 35 * time.Second, 75 * time.Second} {
+	for _, left := range []time.Duration{12 * time.Second, 30 * time.Second, 30*time.Second + 10*time.Millisecond, 35 * time.Second, 75 * time.Second} {
 		threeReplicas(t, withDefaults, func(w *world, tenant string, owner *replica, others []*replica) {
 			var running sync.WaitGroup
 			running.Go(func() { w.must(w.work(tenant, 10*time.Second+left, false)) })
@@ -141,7 +141,7 @@ func TestOperatorOverridesAWaitingMove(t *testing.T) {
 		tenant, target := w.beginWaitingMove(), w.join("r3")
 		status, err := state.ReadStatus(w.Context(), w.store, "books")
 		w.must(err)
-		ctx, cancel := context.WithTimeout(w.Context(), 10*time.Second) // The request gets 4 s, and a second move follows.
+		ctx, cancel := context.WithTimeout(w.Context(), 7*time.Second) // The request gets 4 s, and a second move follows.
 		defer cancel()
 		w.must(operate.Tenant{Cluster: w.store, Fleet: status, Name: tenant}.Move(ctx, "r3"))
 		time.Sleep(time.Second)
@@ -220,4 +220,26 @@ func TestWaitingMoveRarelyPausesItsTenant(t *testing.T) {
 			w.Errorf("%d requests have waited", pauses.Load())
 		}
 	})
+}
+
+func TestRequestThatEndsAsItsTakerGivesUp(t *testing.T) {
+	for _, early := range []time.Duration{-time.Millisecond, 0, time.Millisecond} {
+		inWorld(t, 1, 2, asIs, func(w *world, all []*replica) {
+			ctx, end := context.WithCancel(w.Context())
+			defer end()
+			for _, name := range w.names {
+				go all[0].Do(w.Context(), name, func(context.Context, *book) error { <-ctx.Done(); return nil })
+			}
+			moving := make(chan string, 10)
+			w.change = func(c *fleet.Config[*book]) {
+				c.Warm = func(attempt context.Context, name string) error {
+					deadline, _ := attempt.Deadline()
+					time.AfterFunc(time.Until(deadline)-early, end)
+					moving <- name
+					return nil
+				}
+			}
+			w.join("r2").expectNoPause(<-moving, 45*time.Second)
+		})
+	}
 }

@@ -47,6 +47,17 @@ func (t Tenant) keys() keys.Fleet { return keys.Fleet(t.Fleet.Fleet) }
 // Move hands the tenant over to a replica, or to the least busy one if replica is "". It
 // proposes the move as the planner would, so it also works with replicas of 0.2.0.
 func (t Tenant) Move(ctx context.Context, replica string) error {
+	if err := t.moveOnce(ctx, replica); err != nil || replica == "" {
+		return err
+	}
+	// A move that was waiting for a long request may have taken the tenant elsewhere, which voids the proposal.
+	if owner, _, err := t.holder(ctx); err == nil && owner.Replica != replica {
+		return t.moveOnce(ctx, replica)
+	}
+	return nil
+}
+
+func (t Tenant) moveOnce(ctx context.Context, replica string) error {
 	from, epoch, err := t.holder(ctx)
 	if err != nil || from.Replica == replica {
 		return err
@@ -57,12 +68,7 @@ func (t Tenant) Move(ctx context.Context, replica string) error {
 	}
 	// A proposal counts while its owner runs, so it is held in the target's name.
 	return t.hold(ctx, to.Owner, t.keys().Plan(to.Owner, t.Name, Requested), func() (bool, error) {
-		ended, err := t.ended(ctx, epoch)
-		if ended && replica != "" { // An earlier move may have been waiting to take the tenant elsewhere.
-			owner, _, unserved := t.holder(ctx)
-			ended = unserved != nil || owner.Owner == to.Owner
-		}
-		if ended || err != nil {
+		if ended, err := t.ended(ctx, epoch); ended || err != nil {
 			return ended, err
 		}
 		bar, err := t.find(ctx, t.keys().Bar(to.Owner, t.Name))
