@@ -38,7 +38,7 @@ func (h *etcdHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if !here && owner != h.Addr && r.Header.Get("X-Forwarded-For") == "" {
 		proxy, ok := h.proxies.Load(owner)
 		if !ok {
-			proxy, _ = h.proxies.LoadOrStore(owner, tunedProxy(owner))
+			proxy, _ = h.proxies.LoadOrStore(owner, tunedProxy(owner, nil))
 		}
 		proxy.(http.Handler).ServeHTTP(w, r)
 		return
