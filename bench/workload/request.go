@@ -28,15 +28,12 @@ func (b *Bench) request(ctx context.Context) error {
 	if err := writeRequestFiles(dir); err != nil {
 		return err
 	}
-	return b.fleetOf(ctx, contender.Tenure, "request", func(ctx context.Context, c *cluster.Cluster) error {
-		spec := replica.Spec{System: replica.Listed, Fleet: "request", Servers: c.Addrs, Tenants: warmTenants, Dir: dir}
-		if err := b.requestsOf(ctx, spec); err != nil {
-			return err
-		}
-		spec.Fleet = "request-tls"
-		spec.TLS = true
-		return b.requestsOf(ctx, spec)
-	})
+	run := func(name string, tls bool) error {
+		return b.fleetOf(ctx, contender.Tenure, name, func(ctx context.Context, c *cluster.Cluster) error {
+			return b.requestsOf(ctx, replica.Spec{System: replica.Listed, Fleet: name, Servers: c.Addrs, Tenants: warmTenants, Dir: dir, TLS: tls})
+		})
+	}
+	return errors.Join(run("request", false), run("request-tls", true))
 }
 
 // requestsOf starts two replicas and their peers, and compares them.

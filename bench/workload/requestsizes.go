@@ -48,7 +48,7 @@ func (b *Bench) compareSizes(ctx context.Context, way, tenant string, ours repli
 		through := func(system string, path replicas) load {
 			url := "http://" + path[0].Addr + fmt.Sprintf(r.path, tenant)
 			return load{name: "request/" + way + "/" + r.name, system: system, callers: r.callers, servers: path, request: func() error {
-				return transfer(ctx, r.method, url, body)
+				return fetchAndDiscard(ctx, r.method, url, body)
 			}}
 		}
 		if err := b.compareLoads(through(contender.Tenure, ours), through(peer, theirs)); err != nil {
@@ -58,8 +58,8 @@ func (b *Bench) compareSizes(ctx context.Context, way, tenant string, ours repli
 	return nil
 }
 
-// transfer is like fetch, but keeps no response, so that the client needs little CPU time.
-func transfer(ctx context.Context, method, url string, body []byte) error {
+// fetchAndDiscard is like fetch, but keeps no response, so that the client needs little CPU time.
+func fetchAndDiscard(ctx context.Context, method, url string, body []byte) error {
 	r, err := http.NewRequestWithContext(ctx, method, url, bytes.NewReader(body))
 	if err != nil {
 		return err
