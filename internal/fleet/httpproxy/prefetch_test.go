@@ -1,9 +1,11 @@
 package httpproxy_test
 
 import (
+	"bufio"
 	"context"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"strings"
 	"sync/atomic"
@@ -11,6 +13,7 @@ import (
 	"time"
 
 	"example.com/tenure/fleet"
+	"example.com/tenure/holder"
 	"example.com/tenure/internal/fleet/local"
 )
 
@@ -107,6 +110,56 @@ func TestQueuedBodyStaysWhole(t *testing.T) {
 			}
 			s.release()
 			s.want(<-got, c.want)
+		})
+	}
+}
+
+// The client is silent until the handler runs, so the read ahead is still pending. If its bytes then
+// exceed the limit, MaxBytesReader sets a header on that goroutine, and Go aborts on a shared map.
+func TestQueuedBodyOfASilentClient(t *testing.T) {
+	for _, mode := range []string{"exceeds the limit", "stays silent", "gets a stream"} {
+		t.Run(mode, func(t *testing.T) {
+			s := newService(t)
+			s.configure = func(c *fleet.Config[string]) {
+				c.Open = func(context.Context, string, *holder.Lease) (string, error) {
+					time.Sleep(500 * time.Millisecond)
+					return "", nil
+				}
+			}
+			running := make(chan struct{})
+			s.routes = func(at *replica) http.Handler {
+				limited := http.MaxBytesHandler(at.Handle(ann, func(w http.ResponseWriter, _ *http.Request, _ string) error {
+					h := w.Header()
+					close(running)
+					for began := time.Now(); time.Since(began) < 200*time.Millisecond; {
+						h.Set("Trailer", "Sum")
+					}
+					h.Del("Removed")
+					h.Set("Seen", h.Get("Outer")+h.Get("Connection"))
+					io.WriteString(w, "body")
+					if mode == "gets a stream" {
+						w.(http.Flusher).Flush()
+					}
+					h.Set("Sum", "sum")
+					return nil
+				}), 1000)
+				return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+					w.Header().Set("Outer", "outer")
+					w.Header().Set("Removed", "removed")
+					limited.ServeHTTP(w, r)
+				})
+			}
+			conn := must(net.Dial("tcp", s.join("owner").addr))
+			defer conn.Close()
+			io.WriteString(conn, "PUT /t/ann HTTP/1.1\r\nHost: a\r\nContent-Length: 2000\r\n\r\n")
+			<-running
+			if mode == "exceeds the limit" {
+				conn.Write(make([]byte, 2000))
+			}
+			r := must(http.ReadResponse(bufio.NewReader(conn), nil))
+			body := must(io.ReadAll(r.Body))
+			got := fmt.Sprintf("%d %s %s %s %s %s", r.StatusCode, r.Header["Outer"], r.Header["Seen"], r.Header["Removed"], body, r.Trailer["Sum"])
+			s.want(got, "200 [outer] [outer] [] body [sum]")
 		})
 	}
 }
