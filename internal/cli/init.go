@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"strconv"
 	"strings"
@@ -56,23 +57,36 @@ or wait for the old cluster's largest TTL.
 	},
 }
 
-// initWhenListening retries while it cannot connect, because the nodes may still be starting.
+// initWhenListening waits for a node that is still starting. It polls the status, because an init
+// whose connection breaks has an unknown outcome.
 func initWhenListening(ctx context.Context, client *httpapi.Client) (httpapi.InitResponse, error) {
 	const pause = 200 * time.Millisecond
 	deadline, _ := ctx.Deadline()
 	for {
-		result, err := client.Init(ctx)
-		var network *net.OpError
-		// Stop before the deadline, which would replace the cause.
-		if !errors.As(err, &network) || network.Op != "dial" || time.Until(deadline) < 2*pause {
-			return result, err
+		_, err := client.Status(ctx)
+		if !mayBeStarting(err) {
+			return client.Init(ctx)
+		}
+		if time.Until(deadline) < 2*pause { // The deadline would replace the cause.
+			return httpapi.InitResponse{}, err
 		}
 		select {
 		case <-time.After(pause):
 		case <-ctx.Done():
-			return result, err
+			return httpapi.InitResponse{}, err
 		}
 	}
+}
+
+// mayBeStarting reports whether a connection has failed without a response. Before a node listens,
+// connections can be accepted and closed by a TCP proxy, or by a service that checks that its port is free.
+func mayBeStarting(err error) bool {
+	var network *net.OpError
+	if errors.As(err, &network) {
+		return network.Op == "dial" || network.Op == "read" || network.Op == "write" // A TLS alert is a response.
+	}
+	// Package net/http does not export the error for a connection that closes before the request is written.
+	return errors.Is(err, io.EOF) || err != nil && strings.Contains(err.Error(), "server closed idle connection")
 }
 
 // bootstrapFlags declares the flags of serve that control when a cluster may start.
