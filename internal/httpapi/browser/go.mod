@@ -3,7 +3,7 @@ module example.com/tenure/internal/httpapi/browser
 go 1.25.0
 
 require (
-	example.com/tenure v0.10.0
+	example.com/tenure v0.11.0
 	github.com/chromedp/cdproto v0.0.0-20250724212937-08a3db8b4327
 	github.com/chromedp/chromedp v0.14.2
 )
