@@ -24,7 +24,7 @@ func TestHoldIsQuietAfterTheLastRequest(t *testing.T) {
 		var running []*request
 		for i := range order {
 			running = append(running, tryEnter(t.Context(), a, Query{}))
-			running[i].timeout = time.Duration(i) // identifies it
+			running[i].timeout = time.Duration(i) // The timeout identifies the request.
 			running[i].ctx.Context = t.Context()
 		}
 		quiet := a.hold()

@@ -10,7 +10,8 @@ type (
 	creatingKey struct{}
 )
 
-// A callbackContext is the context of Exists or Open, which holds a turn until it returns.
+// A callbackContext is the context of a call of Exists or Open. Such a call holds a limiter's turn until it
+// returns.
 type callbackContext struct {
 	context.Context
 	returned atomic.Bool
@@ -19,7 +20,9 @@ type callbackContext struct {
 
 func (c *callbackContext) Value(key any) any {
 	switch key {
-	case turnKey{}, inside{}: // the request that waits for the callback may hold a running slot
+	case turnKey{}, inside{}:
+		// The callback's calls count as nested, because the request that waits for the callback may hold one
+		// of the MaxRunning slots.
 		if !c.returned.Load() {
 			return true
 		}
@@ -29,8 +32,8 @@ func (c *callbackContext) Value(key any) any {
 	return c.Context.Value(key)
 }
 
-// WithTurn marks the context of work that Exists or Open waits for, until end is called. A
-// tenant that such work needs waits for no turn, because its caller may hold the last one.
+// WithTurn marks the context of work that Exists or Open waits for, until end is called. A tenant that such
+// work calls skips the limiters' queues. The callback may hold the last turn, so a wait could deadlock.
 func WithTurn(ctx context.Context) (marked context.Context, end func()) { return withTurn(ctx, false) }
 
 func withTurn(ctx context.Context, creating bool) (context.Context, func()) {
@@ -41,5 +44,5 @@ func withTurn(ctx context.Context, creating bool) (context.Context, func()) {
 // HoldsTurn reports whether ctx has the mark of WithTurn.
 func HoldsTurn(ctx context.Context) bool { return ctx.Value(turnKey{}) != nil }
 
-// Creating reports whether ctx is that of an Open for which a Query with Create has waited.
+// Creating reports whether ctx belongs to a call of Open that began while a Query with Create was waiting.
 func Creating(ctx context.Context) bool { return ctx.Value(creatingKey{}) == true }

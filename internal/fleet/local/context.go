@@ -34,7 +34,7 @@ func WithRepeated(ctx context.Context) context.Context {
 	return context.WithValue(ctx, repeatedKey{}, true)
 }
 
-// isRepeated is false for the calls that such a request makes.
+// isRepeated reports whether ctx has the mark of WithRepeated. Nested calls do not inherit the mark.
 func isRepeated(ctx context.Context) bool { return ctx.Value(repeatedKey{}) != nil && !Nested(ctx) }
 
 // Nested reports whether ctx belongs to a running request of any tenant.
@@ -53,10 +53,10 @@ func (c nestedContext) Value(key any) any {
 	return c.Context.Value(key)
 }
 
-// A requestContext is cancelled with its parent, with the lease, with the tenancy,
-// and at the end of the request. Registering with all of them costs more than the
-// rest of a request, so that waits until Done is called or one of them is cancelled.
-// The tenancy needs no registration, because it has a list of its requests.
+// A requestContext is cancelled with its parent, with the lease, with the tenancy, and at the end of the
+// request. Registering with all of them costs more than the rest of a request, so bind registers lazily: when
+// Done is called, or when Err finds a cancellation. The tenancy needs no registration, because it has a list
+// of its requests.
 type requestContext struct {
 	context.Context // the parent
 	tenant          string
@@ -71,7 +71,7 @@ type requestContext struct {
 	detached    atomic.Pointer[detachedContext] // see Request.Detach
 	bound       context.Context
 	cancel      context.CancelCauseFunc
-	changed     chan struct{} // unless nil, closed at bind and at the end
+	changed     chan struct{} // Wait creates this channel, and bind or end closes it.
 }
 
 // A detachedContext has the values of a request, and outlasts the request's caller.
@@ -83,7 +83,7 @@ type detachedContext struct {
 
 func (c *detachedContext) Value(key any) any { return c.values.Value(key) }
 
-// Wait implements ctxwait.Waiter. It watches each cause of a cancellation, and needs no binding.
+// Wait implements ctxwait.Waiter. It selects on each source of cancellation, which avoids the cost of bind.
 func (c *requestContext) Wait(ready <-chan struct{}) bool {
 	c.mu.Lock()
 	if c.isBound.Load() || c.ended.Load() {
@@ -130,7 +130,8 @@ func (c *requestContext) Value(key any) any {
 		return c.gate
 	}
 	if c.isBound.Load() {
-		return c.bound.Value(key) // context.Cause and derived contexts look it up this way
+		// context.Cause and derived contexts find the cancellable context through Value.
+		return c.bound.Value(key)
 	}
 	return c.Context.Value(key)
 }

@@ -10,49 +10,50 @@ import (
 type class int
 
 const (
-	nested      class = iota // it starts immediately, because a call that has a turn waits for it
-	urgent                   // requests are held for it; oldest first
-	bulk                     // oldest first
-	interactive              // newest first, because that request has the most time left
-	background               // oldest first, and only while half of the limit is unused
+	nested      class = iota // The call starts immediately, because a call that has a turn waits for it.
+	urgent                   // Requests are blocked until the call returns. The oldest call starts first.
+	bulk                     // The oldest call starts first.
+	interactive              // The newest call starts first, because its request has the most time left.
+	background               // The oldest call starts first, and only while half of the limit is unused.
 	classes
 )
 
-// A limiter bounds the concurrent calls of one kind. A slow call keeps its turn, so a
-// slow store gets no more calls than a fast one. The lock guards it.
+// A limiter is a semaphore with priorities, which limits the concurrent calls of one kind. A slow call keeps
+// its permit, called a turn, so a slow store gets no more calls than a fast one. Tenants.mu guards the
+// limiter.
 //
-// Calls that hang cannot be told from slow ones. So while calls wait and no slow one has
-// succeeded for the stall time, the limiter excuses its oldest calls from the limit, one at
-// a time. That admits half as many calls again, and more only after a fast success has
-// shown that the store is not the cause.
+// A call that hangs looks like a slow call. If calls are queued and no slow call has succeeded for the stall
+// time, the limiter therefore excuses its oldest calls, one at a time: they no longer count toward the limit.
+// That admits up to 50% more calls. Further calls are admitted only after a fast success has shown that the
+// store is not the cause.
 type limiter struct {
 	mu    sync.Locker
 	base  int           // the limit while nothing waits
-	max   int           // up to which fast calls raise the limit during a backlog
+	max   int           // Fast calls raise the limit up to this value while calls are queued.
 	fast  time.Duration // the longest call that counts as fast
 	stall stall
 
 	raised     int                // the limit is base+raised
-	running    list.List          // of *turn, oldest first; without the excused ones
-	queues     [classes]list.List // of *turn
-	excused    int                // calls that are still running
+	running    list.List          // This list holds each running *turn that is not excused, oldest first.
+	queues     [classes]list.List // Each element is a *turn.
+	excused    int                // This many excused calls are still running.
 	unproven   int                // calls that were excused since the last fast success
 	slowEnded  time.Time          // when a slow call last succeeded
 	lastExcuse time.Time
-	backlogged time.Time   // when a change last left calls waiting
-	timer      *time.Timer // for the next excuse
+	backlogged time.Time   // backlogged is when grant last left calls in a queue.
+	timer      *time.Timer // The timer fires when the next call can be excused.
 	granting   bool
 	unlimited  bool
 }
 
-// A stall says when a limiter excuses a call.
+// A stall says after how long a limiter stops counting a call that may hang.
 type stall struct {
 	after   time.Duration
-	request time.Duration // the same while a request waits; a longer call counts as slow
-	all     time.Duration // that it takes to excuse a whole limit
+	request time.Duration // This time applies instead while a request waits. A longer call counts as slow.
+	all     time.Duration // Excusing as many calls as the base limit takes this long.
 }
 
-// A turn is one call's claim on a limiter.
+// A turn is one call's permit from a limiter. It is first queued, then running, and finally ended.
 type turn struct {
 	limiter *limiter
 	class   class
@@ -145,7 +146,7 @@ func (l *limiter) lift() {
 }
 
 func (l *limiter) grant() {
-	if l.granting { // start has ended or requested a turn
+	if l.granting { // A start function has ended or requested a turn. The outer call's loop handles that.
 		return
 	}
 	l.granting = true

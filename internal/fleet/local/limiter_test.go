@@ -93,7 +93,7 @@ func TestLimiterExceedsItsLimitOnlyOnDemand(t *testing.T) {
 		l.turns["c"].hurry()
 		l.turns["c"].hurry()
 		l.expect("c")
-		l.turns["b"].end() // withdrawn
+		l.turns["b"].end() // This withdraws a queued turn.
 		l.lift()
 		l.queue(background, "e")
 		l.expect("de")
@@ -137,7 +137,7 @@ func TestLimiterAdaptsDuringABacklog(t *testing.T) {
 		l.turns["d"].complete(false)
 		l.expect("")
 		l.sleep(2 * time.Second)
-		l.turns["e"].complete(true) // slow
+		l.turns["e"].complete(true) // This call counts as slow.
 		l.expect("")
 		l.turns["f"].end()
 		l.expect("g")
@@ -153,10 +153,10 @@ func TestLimiterExcusesCallsThatHang(t *testing.T) {
 			l.sleep(time.Millisecond)
 			l.expect("e")
 			l.sleep(time.Hour)
-			l.expect("f") // half as many again, because the store may be the cause
+			l.expect("f") // Only 50% more calls start, because the store may be the cause.
 			l.turns["a"].end()
 			l.expect("g")
-			l.turns["g"].complete(true) // a fast success shows that it is not
+			l.turns["g"].complete(true) // A fast success shows that the store is not the cause.
 			if !slices.Contains(l.started, "j") {
 				l.Errorf("started %v", l.started)
 			}

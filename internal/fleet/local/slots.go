@@ -11,11 +11,11 @@ type slots struct {
 	taken      map[string]*slot
 	background int       // taken slots that only background work has used
 	cached     int       // taken slots whose tenants have been used since their caches were freed
-	cacheRoom  int       // the number of those at which requests free their own tenants' caches
-	repaid     bool      // the latest freed slot went to no request, because too many were taken
-	byUse      list.List // of taken slots, least recently used first
-	queue      list.List // of requested slots, oldest first
-	lastQueue  list.List // the same for background work
+	cacheRoom  int       // Once cached reaches this limit, requests free their own tenants' caches.
+	repaid     bool      // The last freed slot reduced the excess, so the next one goes to a request.
+	byUse      list.List // This list holds the taken slots, least recently used first.
+	queue      list.List // This list holds the requested slots, oldest first.
+	lastQueue  list.List // Background work has its own queue, which is served last.
 }
 
 // A slot is one tenant's share of the limit.
@@ -68,8 +68,8 @@ func (s *slots) take(r *slot) {
 
 func (s *slots) available() bool { return len(s.taken) < s.limit }
 
-// free passes the tenant's slot, if it has one, to the next request. Above the limit it passes
-// on every second slot, so that requests need not wait until a large excess has closed.
+// free gives the tenant's slot, if it has one, to the next request. While more slots are taken than the limit
+// allows, requests get every second freed slot, so that they need not wait until a large excess has closed.
 func (s *slots) free(tenant string) {
 	r := s.taken[tenant]
 	if r == nil {
