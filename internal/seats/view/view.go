@@ -11,7 +11,8 @@ import (
 	"example.com/tenure/internal/wire"
 )
 
-// rivalMemory is how long a replica reports a rival, which not every sample of the seeds shows.
+// rivalMemory is how long a replica keeps reporting another cluster with the same name. The replica must
+// remember that cluster, because not every sample of the seeds shows it.
 const rivalMemory = 2 * time.Minute
 
 // A Config says which clusters a replica may join.
@@ -24,7 +25,7 @@ type Config struct {
 // A Snapshot is the content of a view at one moment. Its slices are never modified.
 type Snapshot struct {
 	httpapi.Lineage
-	Members   []string  // the addresses of those that responded last
+	Members   []string  // Members are the addresses of the members that were last reported as reachable.
 	Seated    []string  // the addresses of the seats' holders
 	LedAt     time.Time // when the cluster was created here, or a node last reported a leader
 	Reached   bool      // the cluster was created here, or has shown a leader to this process
@@ -48,8 +49,8 @@ type View struct {
 // New returns a view that knows no cluster.
 func New(cfg Config) *View { return &View{cfg: cfg} }
 
-// Snapshot returns the view's content. A replica that runs an init has Operating set until it
-// knows the new cluster, so every snapshot from its start on shows one of the two.
+// Snapshot returns the view's content. A replica that runs an init keeps Operating set until it knows the new
+// cluster, so every snapshot after the start of the init shows either Operating or the cluster.
 func (v *View) Snapshot() Snapshot {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -89,16 +90,18 @@ func (v *View) Adopt(own httpapi.Status) {
 	v.known.Members = []string{own.Addr}
 }
 
-// Learn reads a replica's status. A replica adopts the first working cluster with its name that it is
-// given, and leaves that only for one that was recovered from it. With automatic recovery, only the
-// store's record can show that.
+// Learn updates the view from a replica's status. A view without a cluster adopts the first working cluster
+// that has the configured name. Afterwards it switches only to a cluster that was recovered from its own. With
+// automatic recovery, Learn never switches, because only the store's record can name a successor.
 func (v *View) Learn(s httpapi.Status) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	known := &v.known
 	if s.Seats != nil && s.Seats.Name == v.cfg.Name && s.Seats.ClusterID != v.cfg.Abandoned {
 		if known.ClusterID == "" && s.Leader != "" || !v.cfg.Recorded && slices.Contains(s.Seats.Predecessors, known.ClusterID) {
-			highest := max(known.HighestEpoch, s.Seats.HighestEpoch) // a successor on release 0.8.0 reports none before its first grant
+			// Keep the known epoch, because a successor on release 0.8.0 reports no epoch before its first
+			// grant.
+			highest := max(known.HighestEpoch, s.Seats.HighestEpoch)
 			known.Lineage = s.Seats.Lineage
 			known.HighestEpoch = highest
 			known.Members = s.Seats.Voters
@@ -147,7 +150,7 @@ func (v *View) FollowRecord(recorded httpapi.Lineage, old string) bool {
 	return true
 }
 
-// RaiseLimits takes in a largest TTL and an epoch that the cluster has shown.
+// RaiseLimits raises the known largest TTL and highest epoch to at least those in limits.
 func (v *View) RaiseLimits(limits httpapi.Lineage) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -161,10 +164,10 @@ func (v *View) SetSeated(addrs []string) {
 	v.known.Seated = Union(addrs)
 }
 
-// HasOtherStore reports whether a replica's cluster shares its past with this one's, although
-// their records disagree. Another environment that runs on a dump of the store looks like that.
-// So does a successor on the same store, until this replica reads the record again. A restored
-// cluster does not, because its record still names this replica's.
+// HasOtherStore reports whether another replica's cluster shares its history with this replica's, although
+// their stores' records disagree. That is true for another environment that runs on a dump of the store. It is
+// also true for a successor on the same store, until this replica reads the record again. It is false for a
+// restored cluster, whose record still names this replica's cluster.
 func (v *View) HasOtherStore(s httpapi.Status) bool {
 	if !v.cfg.Recorded || s.Seats == nil || !s.Seats.AutoRecover {
 		return false
@@ -193,7 +196,7 @@ func (v *View) Rival() string {
 	return v.rivalAddr
 }
 
-// Raise gives l the higher limits of both.
+// Raise raises the largest TTL and the highest epoch of l to at least those of other.
 func Raise(l *httpapi.Lineage, other httpapi.Lineage) {
 	l.LargestTTLMillis = max(l.LargestTTLMillis, other.LargestTTLMillis)
 	l.HighestEpoch = max(l.HighestEpoch, other.HighestEpoch)
