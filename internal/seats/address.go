@@ -15,15 +15,16 @@ import (
 const (
 	// addressInterval is how often a replica checks an address that it has derived.
 	addressInterval = 2 * time.Second
-	// wrongAddressLimit is how long it keeps running with a wrong one, if the host has another.
+	// wrongAddressLimit is how long a replica keeps running with a wrong address, if a restart would find a
+	// usable one.
 	wrongAddressLimit = 10 * time.Second
 )
 
-// A hostNetwork is what a host knows of its place in the network.
+// A hostNetwork describes a host's addresses and its routes to the seeds.
 type hostNetwork struct {
-	addrs []netip.Prefix // of its interfaces
-	// sources are the addresses from which it reaches the seeds, in their order. A seed on this
-	// host counts only while no other one resolves.
+	addrs []netip.Prefix // addrs are the addresses of the host's interfaces.
+	// sources are the local addresses from which the host reaches the seeds, in the order of the seeds. A seed
+	// on this host counts only if there is no route to any other seed.
 	sources []netip.Addr
 }
 
@@ -36,9 +37,9 @@ func inspectHost(ctx context.Context, seeds []string) (h hostNetwork, err error)
 		}
 	}
 	var own []netip.Addr
-	resolved, _ := lookUpSeeds(ctx, seeds) // the others may suffice
+	resolved, _ := lookUpSeeds(ctx, seeds) // If a lookup fails, the remaining seeds may suffice.
 	for _, seed := range resolved {
-		conn, err := net.Dial("udp", seed) // this sends nothing
+		conn, err := net.Dial("udp", seed) // A UDP dial selects a route without sending a packet.
 		if err != nil {
 			continue
 		}
@@ -92,7 +93,7 @@ func DefaultAdvertise(ctx context.Context, setting, listen string, seeds []strin
 	if host != "" && !net.ParseIP(host).IsUnspecified() {
 		return listen, false, nil
 	}
-	h, _ := inspectHost(ctx, seeds) // the routes may suffice
+	h, _ := inspectHost(ctx, seeds) // If the interfaces cannot be listed, the routes may suffice.
 	ip, err := h.choose()
 	if err != nil {
 		return "", false, fmt.Errorf("choose this replica's address: %w; set %s, or start it again when the seeds resolve", err, setting)
@@ -110,7 +111,7 @@ type addressLoop struct {
 	wrong   atomic.Pointer[error] // why the address is unusable
 	checked time.Time
 	since   time.Time // when the address became wrong
-	proven  bool      // the replica has worked with another one, so the routes no longer matter
+	proven  bool      // The replica has worked with another replica, so the routes no longer matter.
 }
 
 func (l *addressLoop) step(ctx context.Context) {

@@ -12,7 +12,7 @@ import (
 	"example.com/tenure/internal/wire/dnstest"
 )
 
-// networkOf reads a host's addresses, and those from which it reaches the seeds.
+// networkOf parses a host's addresses, and the addresses from which it reaches the seeds.
 func networkOf(addrs, sources string) (h hostNetwork) {
 	for field := range strings.FieldsSeq("127.0.0.1/8 fe80::1/64 " + addrs) {
 		h.addrs = append(h.addrs, netip.MustParsePrefix(field))

@@ -16,11 +16,11 @@ import (
 	"example.com/tenure/internal/seats/view"
 )
 
-// lookElsewhere is the advice of a replica that reaches no other. It cannot know whether the cluster
-// is lost, and a recovery in parallel with a working cluster would create a second one.
+// lookElsewhere is the advice of a replica that reaches no other replica. Such a replica cannot know whether
+// the cluster is lost, and a recovery in parallel with a working cluster would create a second one.
 const lookElsewhere = "check this replica's volume, seeds and network, and read the status of another replica; if none runs, start one"
 
-// An advisor tells an operator what keeps a replica from working, and what to do about it.
+// An advisor explains to an operator what keeps a replica from working, and what to do about it.
 type advisor struct {
 	cfg   *Config
 	view  *view.View
@@ -38,7 +38,8 @@ func (a *advisor) noLeader() string {
 	if known.Operating {
 		return fmt.Sprintf("the replica at %s is running an init or a recovery", addr)
 	}
-	if a.local.unconfirmed.Load() { // The node's status includes this advice, so it cannot be read here.
+	// The node's status includes this advice, so reading that status here would recurse.
+	if a.local.unconfirmed.Load() {
 		if err := checkLone(a.cfg, httpapi.Status{ClusterID: known.ClusterID, Addr: addr}, found); err != nil {
 			return outcome.Reason(err)
 		}
@@ -96,7 +97,8 @@ func (a *advisor) rival() string {
 	return fmt.Sprintf("another cluster runs under the name %q at %s, so keys can have two owners: %s", a.cfg.Name, addr, separateEnvironments)
 }
 
-// command returns a command line that works on this replica's host. A node's certificate has every right.
+// command returns a command line that works on this replica's host. It uses the node's certificate, which has
+// every permission.
 func (c *Config) command(name, addr string, flags ...string) string {
 	words := append([]string{"tenure", name, "--addr", addr}, flags...)
 	if secure := c.Node.TLS; secure != nil {
@@ -117,17 +119,18 @@ func (c *Config) command(name, addr string, flags ...string) string {
 }
 
 func absolute(path string) string {
-	abs, _ := filepath.Abs(path) // it is empty after an error
+	abs, _ := filepath.Abs(path) // After an error, abs is empty and path is used.
 	return cmp.Or(abs, path)
 }
 
-// recoverCommand is for a cluster that a replica remembers.
+// recoverCommand returns the command that recovers a cluster whose ID a replica still knows.
 func (c *Config) recoverCommand(addr string) string {
 	return c.command("recover", addr, "--old-cluster-is-gone")
 }
 
-// unknownClusterAdvice is for a cluster that no seed knows. It may be running at other addresses,
-// where a recovery cannot see it. The command assumes that it had this replica's settings.
+// unknownClusterAdvice explains how to recover a cluster that no seed knows. That cluster may be running at
+// other addresses, where a recovery cannot see it. The suggested command assumes that the cluster had this
+// replica's settings.
 func (c *Config) unknownClusterAdvice() string {
 	largest := cmp.Or(c.Node.LargestTTL, DefaultLargestTTL)
 	command := c.command("recover", c.Node.Advertise, "--old-cluster-is-gone", "--old-cluster", UnknownCluster, "--largest-ttl", largest.String())

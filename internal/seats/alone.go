@@ -39,8 +39,9 @@ func (s survey) clusters(own httpapi.Status, abandoned string) map[string]httpap
 	return newestClusters(all)
 }
 
-// isOnlySeed reports whether all seeds are this replica's own address. A seed that only leads here
-// may be a load balancer. One IP version suffices, because a name such as localhost has an address of each.
+// isOnlySeed reports whether all seeds resolve to this replica's own address. It is not enough that a
+// connection to a seed arrives here, because the seed may be a load balancer. A match in one IP version
+// suffices, because a name such as localhost has an address of each.
 func (s survey) isOnlySeed() bool {
 	return slices.ContainsFunc(s.seeds, func(own string) bool {
 		return !slices.ContainsFunc(s.seeds, func(seed string) bool {
@@ -52,8 +53,8 @@ func (s survey) isOnlySeed() bool {
 // checkLone returns nil if a survey of all seeds confirms the cluster of a replica that has run alone.
 // It is a pure function.
 //
-// A seed without a cluster confirms nothing, because it would do the same for a second replica.
-// It adopts the cluster once it finds no other, and then confirms only that one.
+// It is not enough that a seed has no cluster, because a second lone replica would get the same response. The
+// seed must adopt the cluster, which it does once it finds no other. It then confirms only that cluster.
 func checkLone(cfg *Config, own httpapi.Status, found survey) error {
 	problem := fmt.Sprintf("%s has the cluster of a replica that ran without seeds, and grants nothing", cfg.Node.Dir)
 	if clusters := found.clusters(own, cfg.Node.AbandonedRestore); len(clusters) > 1 {
@@ -77,15 +78,17 @@ func checkLone(cfg *Config, own httpapi.Status, found survey) error {
 // confirm lets the node grant if the survey allows that. The node must have been listening before
 // the survey began, so that of two replicas that start together, at least one finds the other.
 func (n *localNode) confirm(ctx context.Context, found survey) {
-	found.own, _ = n.peers.resolve(ctx, []string{n.cfg.Node.Advertise}) // the next survey tries again
+	// After an error, the next survey tries again.
+	found.own, _ = n.peers.resolve(ctx, []string{n.cfg.Node.Advertise})
 	if ctx.Err() == nil && checkLone(n.cfg, n.status(), found) == nil {
 		n.unconfirmed.Store(false)
 		n.log.Info("no seed has another cluster, so this replica continues the one that it created without seeds")
 	}
 }
 
-// checkStart refuses to start beside another cluster. Replicas that have all run alone do start, so
-// that each can report the others. Beside a larger cluster, that would keep new replicas from joining it.
+// checkStart refuses to start the node while another cluster with the same name runs. Replicas that have all
+// run alone do start, so that each can report the others. If the other cluster has several members, a lone
+// replica must not start, because new replicas would find two clusters and join neither.
 func (n *localNode) checkStart(own httpapi.Status) error {
 	err := n.peers.checkRival(cmp.Or(own.ClusterID, n.view.Lineage().ClusterID), own.Predecessors)
 	found := n.peers.lastSurvey()

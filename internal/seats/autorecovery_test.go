@@ -383,7 +383,8 @@ func TestLateResponseStopsARecovery(t *testing.T) {
 	})
 }
 
-// The other environment gets the address of a dead voter, at which the first one looks for it.
+// The other environment gets the address of a dead voter, where the first environment still expects that
+// voter.
 func TestEnvironmentOnADumpReplacesNoCluster(t *testing.T) {
 	simulateWithStore(t, func(l storeLab) {
 		cluster := l.deploy(3)
@@ -482,7 +483,7 @@ func TestWorkingClusterClaimsAnOutdatedRecord(t *testing.T) {
 }
 
 func TestKillAtEachStepOfARecovery(t *testing.T) {
-	const swaps = challengeRounds + 2 // with the reservation and the claim
+	const swaps = challengeRounds + 2 // The reservation and the claim add one swap each.
 	for step := range 2*swaps + 2 {
 		for _, keepsDisk := range []bool{true, false} {
 			if !longtest.Enabled() && (step != 2*swaps-1 || !keepsDisk) {
@@ -570,11 +571,11 @@ func churnWithoutOperator(l storeLab, random *rand.Rand) {
 		victims := slices.DeleteFunc(slices.Clone(l.running), func(*replica) bool { return random.IntN(3) == 0 })
 		outage := time.Duration(random.IntN(45_000)) * time.Millisecond
 		switch random.IntN(5) {
-		case 0: // replaced
+		case 0: // The replicas are replaced.
 			l.kill(victims...)
 			w.add(l.launchMany(len(victims))...)
 			time.Sleep(outage)
-		case 1: // restarted with their disks
+		case 1: // The replicas restart with their disks.
 			l.kill(victims...)
 			time.Sleep(outage)
 			for _, r := range victims {

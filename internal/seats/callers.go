@@ -57,8 +57,9 @@ func (c *Config) sharesSeed(s httpapi.Status) bool {
 	return slices.ContainsFunc(s.Seats.Seeds, func(seed string) bool { return slices.Contains(c.Seeds, seed) })
 }
 
-// acceptsCaller reports whether a replica to which no seed leads belongs to this environment.
-// Another environment calls too, if one of its seeds once had this replica's address.
+// acceptsCaller reports whether a replica that is known only from its introduction belongs to this
+// environment. Another environment's replicas introduce themselves too, if one of their seeds once had this
+// replica's address.
 func (p *surveyor) acceptsCaller(s httpapi.Status) bool {
 	if !p.cfg.sharesSeed(s) {
 		return false
@@ -66,8 +67,8 @@ func (p *surveyor) acceptsCaller(s httpapi.Status) bool {
 	return !p.cfg.recorded() || !isRecorded(s) || s.Seats.Recorded == p.store.watched().record.ClusterID
 }
 
-// callersToAsk returns the callers that a survey includes. Only a survey of all seeds includes the
-// callers of other replicas, because every replica of a fleet without a leader is one.
+// callersToAsk returns the callers that a survey includes. Only a survey of all seeds includes the callers
+// that other replicas list, because in a fleet without a leader every replica is a caller.
 func (p *surveyor) callersToAsk(found survey, sample int) []string {
 	addrs := p.callers.list()
 	if sample != everyone {

@@ -42,15 +42,17 @@ func (c clocks) correction() (time.Duration, error) {
 	return later, nil
 }
 
-// epochBase returns the clock's value for the end of the recovery's wait, so that no epoch is granted
-// ahead of the clock, on which a later recovery may have to rely. If the clock is behind the highest
-// known epoch, the base is a margin above that. storeRead says that highest covers all stored epochs.
+// epochBase returns the number above which the new cluster's epochs start. It is normally derived from the
+// time at which the recovery's wait ends, so that no epoch is ahead of the clock, on which a later recovery
+// may have to rely. If that value does not exceed the highest known epoch, the base is that epoch plus a
+// safety margin. storeRead says that highest covers all stored epochs.
 func (p recoveryPlan) epochBase(now time.Time, highest uint64, storeRead bool) (uint64, error) {
 	correction, disagreement := p.clocks.correction()
 	now = now.Add(correction)
 	byClock := bootstrap.EpochBase(now.Add(p.wait()))
 	switch {
-	case highest <= 1 && disagreement != nil: // with --epoch-above 1, the operator vouches for a clock
+	case highest <= 1 && disagreement != nil:
+		// With --epoch-above 1, the operator only asks to trust the clock, so the clocks must still agree.
 		return 0, disagreement
 	case byClock > highest:
 		return byClock, nil

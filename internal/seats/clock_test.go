@@ -15,7 +15,7 @@ const day = 24 * time.Hour
 // enterPresent moves virtual time to a year in which the clock contributes to the epochs.
 func enterPresent() { time.Sleep(time.Until(time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC))) }
 
-// misdated is the transport of a host whose clock is wrong, so that all others seem to be.
+// misdated is the transport of a host whose clock is wrong, so that all other clocks seem wrong to that host.
 type misdated struct {
 	http.RoundTripper
 	ahead time.Duration
@@ -32,10 +32,10 @@ func (m misdated) RoundTrip(request *http.Request) (*http.Response, error) {
 // withClock starts a replica whose clock is ahead of the others'.
 func (l *lab) withClock(ahead time.Duration) *replica {
 	r := l.start(l.config())
-	time.Sleep(tick / 2) // between the replica's steps
-	r.peers.lastSurvey() // for the race detector, this follows the transport's last use
+	time.Sleep(tick / 2) // Replace the transport between two of the replica's steps.
+	r.peers.lastSurvey() // For the race detector, this orders the write after the transport's last use.
 	r.peers.web.Transport = misdated{r.peers.web.Transport, ahead}
-	r.Lineage() // and this precedes its next one
+	r.Lineage() // This orders the write before the transport's next use.
 	return r
 }
 
@@ -139,7 +139,7 @@ func TestRestartedSpareRemembersTheEpochs(t *testing.T) {
 	simulate(t, func(l *lab) {
 		l.create(4)
 		spare := l.spares()[0]
-		spare.HandOver() // so that it stays one
+		spare.HandOver() // This keeps the spare from taking a seat.
 		l.lose(l.voters()[:2]...)
 		_, err := l.recover(l.voters()[0], httpapi.RecoverRequest{EpochAbove: 1 << 40})
 		l.must(err)

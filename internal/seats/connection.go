@@ -25,7 +25,7 @@ type connection struct {
 	view   *view.View
 	local  *localNode
 	client *client.Client
-	keys   []string // of the seats
+	keys   []string // Each seat has one lease key.
 
 	directed atomic.Bool // the client has been pinned to the known cluster
 	reached  atomic.Bool // a voter has connected to the advertised address
@@ -33,7 +33,7 @@ type connection struct {
 	vacated  atomic.Bool // the replica is leaving, and neither has a seat nor is taking one
 
 	mu      sync.Mutex
-	lastErr error // of an attempt to reach a voter, or to be reached by one
+	lastErr error // lastErr is why the last connection to or from a voter failed.
 }
 
 func newConnection(cfg *Config, known *view.View, local *localNode) (c *connection, err error) {
@@ -57,8 +57,9 @@ func (c *connection) seatsWithin(age time.Duration) (b seatTable, fresh bool) {
 	return b, fresh
 }
 
-// publicReferral is nil until the replica's own client is pinned, which
-// could otherwise follow it to a voter's former address, and to another cluster there.
+// publicReferral returns the voters to which the node refers clients. It returns nil until the replica's own
+// client is pinned to the cluster. That client could otherwise follow the referral to a voter's former
+// address, and reach another cluster there.
 func (c *connection) publicReferral() *wire.Referral {
 	if !c.directed.Load() {
 		return nil
@@ -151,7 +152,8 @@ type confirmation struct {
 	table   seatTable
 }
 
-// confirm asks all voters concurrently, because changes are needed when some of them are dead.
+// confirm reads the members and the seats linearizably. It asks all voters concurrently, because membership
+// changes are needed precisely when some voters are dead.
 func (c *connection) confirm(ctx context.Context) (confirmation, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -22,7 +22,7 @@ func TestOutdates(t *testing.T) {
 		return s
 	}
 	for _, c := range []struct {
-		name, own string // whose log ends in term 2 at index 10
+		name, own string // The log of own ends in term 2 at index 10.
 		other     httpapi.Status
 		want      bool
 	}{

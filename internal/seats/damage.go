@@ -17,8 +17,8 @@ import (
 // probeLag is ample for a leader to notice that a member no longer responds.
 const probeLag = 3 * time.Second
 
-// discardLineage deletes the damaged file that names the replica's cluster. The node or the
-// other replicas name it again. The caller has the turn.
+// discardLineage deletes the damaged file that names the replica's cluster. The replica learns the cluster
+// again from its node or from the other replicas. The caller holds the node's lock.
 func (n *localNode) discardLineage(ctx context.Context, damage error) error {
 	if err := n.checkDispensable(ctx, damage); err != nil {
 		return err
@@ -27,8 +27,8 @@ func (n *localNode) discardLineage(ctx context.Context, damage error) error {
 	return os.Remove(n.dir.path(lineageFile))
 }
 
-// replaceDamaged makes the replica a spare. The empty node is another incarnation, so it cannot
-// repeat a vote of the old one. The caller has the turn.
+// replaceDamaged sets the damaged data aside and makes the replica a spare. The empty node is another
+// incarnation, so it cannot repeat a vote of the old node. The caller holds the node's lock.
 func (n *localNode) replaceDamaged(ctx context.Context, damage error) error {
 	if err := n.checkDispensable(ctx, damage); err != nil {
 		return err
@@ -42,10 +42,11 @@ func (n *localNode) replaceDamaged(ctx context.Context, damage error) error {
 	return n.open(ctx)
 }
 
-// checkDispensable returns the damage unless the cluster works without this replica. Otherwise the
-// files may have the only copy of something, and an operator must decide.
+// checkDispensable returns nil if the cluster works without this replica, and otherwise an error that wraps
+// damage. The files may then have the only copy of some data, so an operator must decide.
 func (n *localNode) checkDispensable(ctx context.Context, damage error) error {
-	sleep(ctx, probeLag) // the leader may still count this replica's previous process, under any ID
+	// The leader may still report this replica's previous process as reachable, possibly under another ID.
+	sleep(ctx, probeLag)
 	n.store.followBriefly(ctx)
 	found := n.peers.survey(ctx, everyone)
 	cluster := n.view.Lineage().ClusterID

@@ -15,11 +15,11 @@ import (
 	"example.com/tenure/internal/osfile"
 )
 
-// A directory is a node's data directory. It has the same layout with seats and with fixed
-// peers, so neither mode can take the other's for empty.
+// A directory is a node's data directory. It has the same layout with seats and with fixed peers, so neither
+// mode can mistake the other mode's directory for an empty one.
 type directory string
 
-// What seats add to a data directory.
+// This package adds these files and subdirectories to a data directory.
 const (
 	lineageFile      = launch.SeatsFile
 	replacementFile  = "replacing"
@@ -32,8 +32,9 @@ const (
 	maxFileBytes  = 1 << 16
 )
 
-// nodeFiles are a node's data. A node refuses a directory that has the votes without the rest,
-// or a log without the votes. The lock and the owners file belong to the process, and stay.
+// nodeFiles are a node's data, in the order in which they are moved. A node refuses a directory that has the
+// votes without the rest, or a log without the votes. The lock file and the owners file belong to the process,
+// and are not moved.
 var nodeFiles = []string{"log", "snapshots", "history", "FORMAT", "votes.db"}
 
 func (d directory) path(names ...string) string {
@@ -83,7 +84,8 @@ func (d directory) load(abandoned string) (httpapi.Lineage, error) {
 // abandon sets the data of a recovered cluster aside, and reinstates the data that was superseded last.
 func (d directory) abandon(l httpapi.Lineage) (httpapi.Lineage, error) {
 	aside := "abandoned-" + l.ClusterID
-	if _, err := os.Lstat(d.path(aside)); err != nil { // otherwise an interrupted start has done this
+	// If the subdirectory exists, an interrupted start has already moved the data.
+	if _, err := os.Lstat(d.path(aside)); err != nil {
 		if err := d.replace(aside, fmt.Sprint(supersededPrefix, d.lastSuperseded())); err != nil {
 			return l, err
 		}
@@ -117,7 +119,7 @@ func (d directory) write(name string, content []byte) error {
 }
 
 func (d directory) lastSuperseded() (last int) {
-	entries, _ := os.ReadDir(string(d)) // the replacement fails too
+	entries, _ := os.ReadDir(string(d)) // If the directory is unreadable, the replacement fails too.
 	for _, entry := range entries {
 		if suffix, ok := strings.CutPrefix(entry.Name(), supersededPrefix); ok {
 			n, _ := strconv.Atoi(suffix)

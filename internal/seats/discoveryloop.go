@@ -29,7 +29,7 @@ const (
 	reminderInterval = time.Minute
 )
 
-// A discoveryLoop keeps the view current where the seats do not.
+// A discoveryLoop asks other replicas for the information that the watch on the seats does not provide.
 type discoveryLoop struct {
 	cfg     *Config
 	log     *logqueue.Logger
@@ -66,7 +66,8 @@ func (l *discoveryLoop) step(ctx context.Context) {
 	case !connected || len(voters) == 0 || spare && b.hasNamesake(l.local.id(), l.cfg.Node.Advertise):
 		l.peers.survey(ctx, searchSample)
 	case spare && (changing || elapsed >= refreshInterval):
-		_, _ = l.peers.learnFrom(ctx, voters[rand.IntN(len(voters))], &visit{timeout: statusTimeout}) // a later step asks another one
+		// After an error, a later step asks a random voter again.
+		_, _ = l.peers.learnFrom(ctx, voters[rand.IntN(len(voters))], &visit{timeout: statusTimeout})
 	case !spare && elapsed >= patrolInterval:
 		if l.local.node().Status().Role == tenure.RoleLeader {
 			found := l.peers.survey(ctx, patrolSample)
@@ -78,8 +79,8 @@ func (l *discoveryLoop) step(ctx context.Context) {
 	l.asked = time.Now()
 }
 
-// checkReach asks a voter to connect to this replica. Until that works, the replica could not
-// take a vote, so a rollout must not replace a voter with it.
+// checkReach asks a voter to connect to this replica. Until that works, the replica cannot become a voter, so
+// a rollout must not replace a voter with it.
 func (l *discoveryLoop) checkReach(ctx context.Context) {
 	if l.local.state() != outside {
 		l.conn.reached.Store(true)

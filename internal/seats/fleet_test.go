@@ -278,8 +278,10 @@ func TestUnreachableReplicaIsNotReady(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		l.refused(unreachable.Ready(), "no voter has reached this replica at nowhere:1 yet (last error: ")
 
-		unreachable.conn.reached.Store(true)                                                                              // as if the fault had begun later
-		(&discoveryLoop{cfg: &unreachable.cfg, local: unreachable.local, conn: unreachable.conn}).checkReach(l.Context()) // as if this had been running
+		// This simulates a fault that began after a voter had reached the replica.
+		unreachable.conn.reached.Store(true)
+		// This simulates a check that was already running.
+		(&discoveryLoop{cfg: &unreachable.cfg, local: unreachable.local, conn: unreachable.conn}).checkReach(l.Context())
 		if !unreachable.conn.reached.Load() {
 			l.Fatal("a failed check has cleared the mark")
 		}
@@ -322,7 +324,7 @@ func TestClientsFindTheVotersThroughASpare(t *testing.T) {
 	simulate(t, func(l *lab) {
 		l.create(7)
 		spare := l.spares()[0]
-		spare.HandOver() // so that it stays one
+		spare.HandOver() // This keeps the spare from taking a seat.
 		if members, err := l.operator(spare).Members(l.Context()); err != nil || len(members) != 3 {
 			l.Errorf("members over HTTP: %v, %v", members, err)
 		}
@@ -428,7 +430,7 @@ func churn(l *lab, random *rand.Rand) {
 	l.healthy()
 }
 
-// The leader keeps its connections, so it leads on, but it cannot admit a member.
+// The leader keeps its existing connections, so it remains the leader, but it cannot admit a member.
 func TestRolloutStallsIfTheLeaderCannotConnect(t *testing.T) {
 	simulate(t, func(l *lab) {
 		l.create(3)

@@ -20,7 +20,7 @@ type forfeitLoop struct {
 	conn  *connection
 
 	checked  time.Time
-	notAlone time.Time // when a check last found that the replica was not alone
+	notAlone time.Time // notAlone is when alone last returned false.
 }
 
 func (l *forfeitLoop) step(ctx context.Context) {
@@ -45,7 +45,8 @@ func (l *forfeitLoop) alone(ctx context.Context) bool {
 	})
 }
 
-// hasPermit infers the permit of release 0.8.0, which reports only a failure of the store, as a problem.
+// hasPermit reports whether another replica has a permit. Release 0.8.0 does not report its permit, but it
+// reports a failure of the store in Problem, so an empty Problem counts as a permit.
 func hasPermit(s httpapi.Status) bool {
 	return s.Seats.Permitted || s.Seats.Permits && s.Seats.Problem == ""
 }

@@ -67,7 +67,7 @@ func (f *formation) begin() {
 		return
 	}
 	targets := pick(f.random, f.running)
-	if len(f.runningSeeds()) == 0 { // Nothing can order two commands then.
+	if len(f.runningSeeds()) == 0 { // Without a running seed, nothing can order two commands.
 		targets = targets[:1]
 	}
 	created := f.initOn(targets...)
@@ -129,7 +129,8 @@ func (f *formation) keepsMajority(lost []*replica) bool {
 	return len(left) > len(voters)/2
 }
 
-// lastEpoch stands for the operator's tables, because the virtual clock is too early to provide epochs.
+// lastEpoch returns the epoch that an operator would look up in the database. The test needs it because the
+// virtual clock is too early to provide epochs.
 func (f *formation) lastEpoch() uint64 {
 	f.mu.Lock()
 	defer f.mu.Unlock()

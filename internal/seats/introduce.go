@@ -11,19 +11,20 @@ import (
 	"example.com/tenure/internal/httpapi"
 )
 
-// A survey leads from a replica to its seeds, but any replica can create the cluster, and all seeds
-// can forget it. A replica therefore introduces itself: it gives its address to the seeds, whose
-// surveys then include it.
+// A survey starts at the seeds, but a replica that is not a seed can create the cluster, and all seeds can
+// lose their disks. A replica therefore introduces itself: it gives its address to the seeds, which list it as
+// a caller, so that surveys include it.
 
 const (
-	// introductionTime is how long a seed runs before an existing cluster has introduced itself.
+	// introductionTime is how long an existing cluster needs to introduce itself to a newly started seed.
 	introductionTime = 2 * searchInterval
 	// announceTimeout allows a seed two surveys that both wait for a frozen replica.
 	announceTimeout = 15 * time.Second
 )
 
-// call returns the status of each replica with this one's name, by address. The view learns nothing
-// from them. If introduce is set, each has noted this replica's address before it has responded.
+// call requests the status at each address, and returns the responses that have this replica's cluster name.
+// It does not update the view. If introduce is set, each replica has recorded this replica's address before
+// responding.
 func (p *surveyor) call(ctx context.Context, addrs []string, introduce bool) map[string]httpapi.Status {
 	responded := make(map[string]httpapi.Status)
 	var mu sync.Mutex
@@ -53,8 +54,8 @@ func (p *surveyor) seedAddrs(ctx context.Context) []string {
 	return addrs
 }
 
-// announce introduces the replica until every seed that can adopt a cluster has done so. It logs and
-// returns a warning if no seed knows the cluster then, so that no other replica can find it.
+// announce introduces the replica until every seed that can adopt the cluster has done so. It logs and returns
+// a warning if no seed knows the cluster then, because other replicas cannot find such a cluster.
 func (r *recoverer) announce(ctx context.Context, cluster string) (warning string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, announceTimeout)
 	defer cancel()

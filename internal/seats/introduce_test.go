@@ -46,7 +46,8 @@ func TestInitWarnsIfNoSeedCanLearnOfTheCluster(t *testing.T) {
 	for _, oldSeed := range []bool{false, true} {
 		simulate(t, func(l *lab) {
 			all := l.withTwoSeeds("EEE")
-			old := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { // It stands for release 0.10.0.
+			// This server simulates release 0.10.0.
+			old := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 				w.Header().Set("Content-Type", "application/json")
 				json.NewEncoder(w).Encode(httpapi.Status{ID: "r1", Addr: "r1:1", Seats: &httpapi.Seats{Name: "app"}})
 			})}
@@ -201,7 +202,7 @@ func TestManualRecoveryWaitsForSeedsThatFollowTheStore(t *testing.T) {
 	})
 }
 
-// The failed connections stand for the moment in which the seed's own recovery has closed its port.
+// The failed connections simulate the moment in which the seed's own recovery has closed its port.
 func TestRecoveryWaitsForItsOnlySeed(t *testing.T) {
 	simulate(t, func(l *lab) {
 		all := l.withTwoSeeds("EEE")

@@ -10,9 +10,9 @@ import (
 	"example.com/tenure/internal/seats/view"
 )
 
-// An introductionLoop introduces the replica while no seed leads to its cluster. One such seed
-// suffices, because the others ask it. The loop introduces nothing otherwise, because a seed's
-// address may have passed to a new replica of another environment.
+// An introductionLoop introduces the replica while its cluster cannot be found through any seed. One seed that
+// knows the cluster suffices, because the other seeds ask it. The loop sends no introduction otherwise,
+// because a seed's address may have passed to a new replica of another environment.
 type introductionLoop struct {
 	cfg   *Config
 	view  *view.View
@@ -21,12 +21,14 @@ type introductionLoop struct {
 	conn  *connection
 
 	asked time.Time
-	guide string // the seed that last led to the cluster, or ""
+	guide string // The cluster was last found through this seed, unless it is "".
 }
 
 func (l *introductionLoop) step(ctx context.Context) {
 	_, connected := l.conn.seats()
-	if connected { // This replica's own status now leads to the cluster, and prevents another.
+	// The callers are no longer needed: this replica's own status now names the cluster, which prevents the
+	// creation of a second one.
+	if connected {
 		l.peers.callers.clear()
 	}
 	if time.Since(l.asked) < searchInterval-tick/2 {
@@ -37,7 +39,8 @@ func (l *introductionLoop) step(ctx context.Context) {
 	isSeed := slices.Contains(l.peers.lastSurvey().seeds, l.cfg.Node.Advertise)
 	switch {
 	case l.local.unconfirmed.Load(): // The seeds must not adopt a leftover cluster in place of the fleet's.
-	case known.Operating && !connected && !l.cfg.recorded(): // A command can outlast callerMemory.
+	case known.Operating && !connected && !l.cfg.recorded():
+		// Repeat the introduction, because an init or a recovery can take longer than callerMemory.
 		l.peers.call(ctx, l.peers.seedAddrs(ctx), true)
 	case known.ClusterID == "" || isSeed || connected && l.followsAnother():
 	default:
@@ -45,7 +48,8 @@ func (l *introductionLoop) step(ctx context.Context) {
 	}
 }
 
-// introduceIfHidden costs a working cluster only one request.
+// introduceIfHidden introduces the replica unless a seed knows its cluster. It first asks the seed that knew
+// the cluster last time, so a working cluster needs only one request.
 func (l *introductionLoop) introduceIfHidden(ctx context.Context) {
 	if l.guide != "" {
 		l.findGuide(ctx, []string{l.guide})
@@ -61,8 +65,8 @@ func (l *introductionLoop) followsAnother() bool {
 	return l.local.state() == outside || l.local.node().Status().Role == tenure.RoleFollower
 }
 
-// findGuide looks for a seed that leads to the cluster. If there is none, it returns the seeds that
-// have responded.
+// findGuide sets guide to a seed through which the cluster can be found. If there is none, it returns the
+// seeds that have responded.
 func (l *introductionLoop) findGuide(ctx context.Context, seeds []string) (ignorant []string) {
 	responded := l.peers.call(ctx, seeds, false)
 	for addr, s := range responded {

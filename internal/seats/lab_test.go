@@ -40,14 +40,14 @@ type lab struct {
 	running []*replica
 
 	mu      sync.Mutex
-	owner   *holder.Lease // of the shared key
+	owner   *holder.Lease // owner is the latest lease on the shared key.
 	granted time.Time
 	log     strings.Builder
 }
 
 type replica struct {
 	*Keeper
-	cfg      Config // as the keeper has completed it
+	cfg      Config // This includes the defaults that the keeper has filled in.
 	host     *host
 	holder   *holder.Holder
 	stopWork func()
@@ -63,7 +63,7 @@ func simulate(t *testing.T, scenario func(*lab)) {
 				t.Log(l.logged())
 			}
 			l.kill(l.running...)
-			time.Sleep(time.Minute) // for dials and closing connections
+			time.Sleep(time.Minute) // Let pending dials and closing connections finish.
 		}()
 		scenario(l)
 	})
@@ -91,7 +91,7 @@ type host struct {
 	name      string
 	crashed   context.Context
 	crash     context.CancelFunc
-	exhausted atomic.Bool // it has no descriptor for another connection
+	exhausted atomic.Bool // The host has no file descriptor for another connection.
 }
 
 func (h *host) track(conn net.Conn, err error) (net.Conn, error) {

@@ -43,7 +43,7 @@ func (l *lifetime) start(f func(context.Context)) bool {
 	return true
 }
 
-// repeat calls step at every tick unless the replica rests, in a goroutine of its own.
+// repeat calls step in a new goroutine at every tick, or at every restTick while the replica is idle.
 func (l *lifetime) repeat(step func(context.Context)) {
 	l.start(func(ctx context.Context) {
 		for ctx.Err() == nil {
@@ -68,8 +68,8 @@ func (l *lifetime) leavingFor() time.Duration {
 	return 0
 }
 
-// fail gives up the seat. The client keeps following the voters, so the replica can still
-// renew and release its leases.
+// fail records that the node has failed, and gives up the seat. The client keeps following the voters, so the
+// replica can still renew and release its leases.
 func (l *lifetime) fail(err error) {
 	l.leave()
 	l.stop(err)

@@ -12,7 +12,7 @@ const (
 	lostAfter = 5 * time.Second
 	// successionTime is how long a stopping voter gives the spares to take the vacant seats.
 	successionTime = 1500 * time.Millisecond
-	// handOverPatience is how long it waits for all successors, if two of them already vote.
+	// handOverPatience is how long a stopping voter waits for all successors, if two of them already vote.
 	handOverPatience = 8 * time.Second
 )
 
@@ -20,14 +20,14 @@ const (
 type roster struct {
 	want    int
 	table   seatTable
-	steady  time.Duration // since the seats changed
+	steady  time.Duration // The seats have been unchanged for this long.
 	members []tenure.Member
 	silence map[string]time.Duration // for how long this node has not reached a member
 
 	id, incarnation string
 	joined          bool // the node knew its cluster before members was read
 	seated          bool
-	leaving         time.Duration // since the shutdown began, or 0
+	leaving         time.Duration // leaving is the time since the shutdown began, or 0 before it.
 }
 
 type change int
@@ -82,8 +82,9 @@ func (r roster) next() (change, string) {
 	return none, ""
 }
 
-// candidates returns the seated nonvoters in the order of their admission, if the cluster has a
-// sole voter that keeps its seat. Two voters would fail twice as often as that one.
+// candidates returns the nonvoters that hold a seat, in the order of their admission, if the cluster has a
+// sole voter that keeps its seat. A single candidate is not promoted, because a cluster of two voters fails
+// twice as often as a cluster of one.
 func (r roster) candidates() (ids []string) {
 	var voters []string
 	for _, m := range r.members {
@@ -99,10 +100,11 @@ func (r roster) candidates() (ids []string) {
 	return ids
 }
 
-// inReserve reports whether the replica is a nonvoter only because there is no third one.
+// inReserve reports whether the replica is a nonvoter only because there is no third replica.
 func (r roster) inReserve() bool { return slices.Equal(r.candidates(), []string{r.id}) }
 
-// mayVote lets a replica in reserve vote first, because it is already ready.
+// mayVote reports whether this nonvoter may ask for its promotion. Of several candidates, the one that was in
+// reserve goes first, because it already reports that it is ready.
 func (r roster) mayVote() bool {
 	ids := r.candidates()
 	return len(ids) == 0 || len(ids) > 1 && ids[0] == r.id
@@ -132,14 +134,17 @@ func (r roster) departure(self tenure.Member) (change, string) {
 			later++
 		}
 	}
-	// The cluster shrinks only for a replica that stops, and to one voter only if no other is coming.
+	// The cluster shrinks only when a replica stops. It shrinks to one voter only if no other replica is about
+	// to become a voter.
 	complete := staying > 0 && staying == r.table.taken() && min(r.leaving, r.steady) >= successionTime
 	switch {
 	case staying > 0 && staying+later >= r.want: // one old voter leaves for each new one, in the order of their IDs and the leader last
 		return remove, r.id
 	case complete && (staying%2 == 1 || later > 0):
 		return remove, r.id
-	case complete && staying == others: // an even number of voters would need the same quorum, and this one may return
+	case complete && staying == others:
+		// Removing this voter would leave an even number with the same quorum. It stays a member, because it
+		// may return.
 		return retire, r.id
 	case r.leaving >= handOverPatience && staying >= 2:
 		return remove, r.id

@@ -29,7 +29,7 @@ type membershipLoop struct {
 
 	last        seatTable
 	changed     time.Time
-	unreachable map[string]time.Time // since when
+	unreachable map[string]time.Time // Each of these members has been unreachable since the given time.
 	complained  time.Time
 }
 
@@ -43,8 +43,8 @@ func (l *membershipLoop) step(ctx context.Context) {
 	}
 }
 
-// reconcile makes at most one change. It decides on the local state, which costs nothing, and
-// decides again on the leader's before it acts. An error means that the node has failed.
+// reconcile makes at most one membership change. It first decides from the local state, which needs no
+// request, and decides again from the leader's state before it acts. An error means that the node has failed.
 func (l *membershipLoop) reconcile(ctx context.Context) error {
 	n := l.local.node()
 	own := n.Status()
@@ -96,8 +96,8 @@ func (l *membershipLoop) reconcile(ctx context.Context) error {
 	return nil
 }
 
-// retire stops the node if all other voters work. It does so immediately, because a voter that
-// stops later counts on those that it reaches.
+// retire stops the node, without removing it, if all other voters respond. It closes the node immediately,
+// because the next voter to stop assumes that the voters which respond will keep running.
 func (l *membershipLoop) retire(ctx context.Context, r roster) error {
 	for _, other := range r.members {
 		if other.ID == r.id || !other.Voter {
@@ -115,7 +115,8 @@ func (l *membershipLoop) retire(ctx context.Context, r roster) error {
 	return errors.Join(node.ErrClosed, l.local.close())
 }
 
-// report logs a failed change if the seats are steady. Concurrent changes often refuse each other.
+// report logs a failed change, but only if the seats have not changed recently. Concurrent changes often make
+// each other fail, which needs no warning.
 func (l *membershipLoop) report(err error) {
 	if err != nil && time.Since(l.changed) > lostAfter && time.Since(l.complained) > reminderInterval {
 		l.complained = time.Now()

@@ -23,7 +23,7 @@ const defaultPermit = 27 * time.Second
 type witnesses struct {
 	storeLab
 	mu     sync.Mutex
-	leases map[*holder.Lease]string // with the cluster that granted each
+	leases map[*holder.Lease]string // Each lease maps to the cluster that granted it.
 }
 
 func (l storeLab) witness() *witnesses {
@@ -376,7 +376,7 @@ func TestCutOffReplicaDoesNotAdviseARecovery(t *testing.T) {
 	})
 }
 
-// No replica may recover while the voter is frozen, so none is overdue when that ends.
+// No replica may recover while the voter is frozen, so no recovery counts as overdue afterwards.
 func TestSurvivorLeadsAfterALongRefusal(t *testing.T) {
 	longtest.Require(t)
 	simulateWithStore(t, func(l storeLab) {

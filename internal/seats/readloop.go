@@ -11,14 +11,15 @@ const (
 	urgentReads = time.Second
 	// slowReadTimeout is about half of the default permit. Slower reads cannot keep a gate open.
 	slowReadTimeout = 13 * time.Second
-	// quickReadTimeout ends a read before the PostgreSQL backend suspects, and tests, its idle connections.
+	// quickReadTimeout cancels a read before the PostgreSQL backend reacts to the delay by testing its idle
+	// connections.
 	quickReadTimeout = 1500 * time.Millisecond
 )
 
-// A readLoop reads the record, and so extends the replica's permit. It waits long for each read,
-// because a cancelled one loses its connection, and a slow or full server may give it no other. A
-// connection that hung during an outage may recover much later than a new one, so quick reads run in
-// parallel with a read that takes more than twice as long as the previous one.
+// A readLoop reads the record, and so extends the replica's permit. The regular ("patient") read has a long
+// timeout, because a cancelled read loses its connection, and a slow or full server may not accept a new one.
+// But a connection that hung during an outage may recover much later than a new connection. Reads with a short
+// timeout therefore run in parallel once a patient read has taken twice as long as the previous one.
 type readLoop struct {
 	life  *lifetime
 	store *recordStore
@@ -50,7 +51,7 @@ func (l *readLoop) step(ctx context.Context) {
 	l.began = time.Now()
 	if l.waiting != nil && l.waiting.Err() == nil {
 		if l.began.Sub(l.waitingSince) >= 2*time.Duration(l.usual.Load()) {
-			_ = l.read(l.waiting, quickReadTimeout) // the patient read reports a failure
+			_ = l.read(l.waiting, quickReadTimeout) // Only readPatiently reports failures.
 		}
 		return
 	}
@@ -76,7 +77,8 @@ func (l *readLoop) readPatiently(ctx context.Context) {
 func (l *readLoop) read(ctx context.Context, timeout time.Duration) error {
 	began := time.Now()
 	_, err := l.store.readWithin(ctx, timeout)
-	if err != nil || !l.store.watched().since.Before(began) { // the record has changed
+	// Wake the other loops if the read has failed or the record has changed.
+	if err != nil || !l.store.watched().since.Before(began) {
 		l.life.rhythm.stir()
 	}
 	return err

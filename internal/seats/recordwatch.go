@@ -15,13 +15,13 @@ type recordWatch struct {
 	began, ended time.Time
 
 	since    time.Time // when the replica first saw this record
-	replaced bool      // it has seen another record before
-	faltered bool      // the store has failed since then
-	failure  error     // of the last read or write
+	replaced bool      // The replica has seen a different record before this one.
+	faltered bool      // The store has failed since the replica first saw this record.
+	failure  error     // failure is the store's last error, or nil after a success.
 
 	clusterSince time.Time // when the replica first saw the recorded cluster
-	defences     int       // how often it has seen that cluster remove a challenge
-	defended     time.Time // when it last saw that
+	defences     int       // The replica has seen that cluster remove this many challenges.
+	defended     time.Time // The replica saw the latest removal at this time.
 }
 
 // saw returns the watch after a read or a write.

@@ -27,8 +27,8 @@ import (
 
 // The steps that one replica asks of another.
 const (
-	stepLead = "lead" // recover from your data, which is the newest
-	stepStop = "stop" // set your data aside
+	stepLead = "lead" // The receiver has the newest data, and recovers the cluster from it.
+	stepStop = "stop" // The receiver stops its node and sets its data aside.
 )
 
 // stepTimeout limits the wait for another replica's step, which continues regardless.
@@ -43,7 +43,8 @@ const unscannedWarning = "recovering with the epochs that the replicas know, bec
 // errUnprepared marks a failure of the replica's own disk or data.
 var errUnprepared = errors.New("cannot prepare the new cluster's data")
 
-// A recovery outlives its request, whose connection closes with the replica's old node.
+// A recovery is one run of the recover command. It outlives its HTTP request, because the connection closes
+// together with the replica's old node.
 type recovery struct {
 	requestID string
 	done      chan struct{} // closed when result and err are set
@@ -70,7 +71,8 @@ func (r *recoverer) serve(ctx context.Context, req httpapi.RecoverRequest) (http
 	if err := checkRequest(req); err != nil {
 		return httpapi.RecoverResponse{}, err
 	}
-	if req.Step == "" && req.EpochAbove > 1 { // the operator knows only the stored epochs
+	// The operator knows only the stored epochs, so allow for epochs that were granted but never written.
+	if req.Step == "" && req.EpochAbove > 1 {
 		req.EpochAbove += bootstrap.UnwrittenEpochs
 	}
 	run, err := r.startRecovery(req)
@@ -85,7 +87,7 @@ func (r *recoverer) serve(ctx context.Context, req httpapi.RecoverRequest) (http
 	}
 }
 
-// startRecovery returns the earlier recovery if the request is a repetition.
+// startRecovery starts a recovery in the background. For a repeated request, it returns the earlier recovery.
 func (r *recoverer) startRecovery(req httpapi.RecoverRequest) (*recovery, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -104,7 +106,8 @@ func (r *recoverer) startRecovery(req httpapi.RecoverRequest) (*recovery, error)
 			run.result.Warning, run.err = r.announce(ctx, run.result.ClusterID)
 		}
 		if run.err != nil {
-			run.err = refuse("%s", outcome.Reason(run.err)) // a caller would repeat an unknown outcome
+			// Report a definite failure, because a client would retry after an unknown outcome.
+			run.err = refuse("%s", outcome.Reason(run.err))
 		}
 	})
 	if !started {
@@ -115,8 +118,8 @@ func (r *recoverer) startRecovery(req httpapi.RecoverRequest) (*recovery, error)
 	return run, nil
 }
 
-// survey asks all seeds. If the old cluster's permits have ended, a frozen replica is harmless,
-// so the survey does not wait to distinguish it from a proxy.
+// survey asks all seeds. If the old cluster's permits have expired, a frozen replica is harmless, so the
+// survey does not wait to distinguish it from a proxy in front of a vanished host.
 func (r *recoverer) survey(ctx context.Context, m mandate) survey {
 	if m.challenged.Permits {
 		return r.peers.survey(ctx, everyone)
@@ -155,7 +158,8 @@ func (r *recoverer) recover(ctx context.Context, req httpapi.RecoverRequest, m m
 			leader = newest.Addr
 			return nil
 		}
-		if r.cfg.recorded() && !m.automatic() { // its wait must outlast the shortest permit
+		// A manual recovery has no challenge, so its wait must outlast even the permit of the shortest rounds.
+		if r.cfg.recorded() && !m.automatic() {
 			view.Raise(&plan.old, httpapi.Lineage{LargestTTLMillis: (challengeRounds * shortestRound).Milliseconds()})
 		}
 		basis, err = r.store.reserve(ctx, basis, m.challenged)
@@ -198,9 +202,10 @@ func (r *recoverer) stopOthers(ctx context.Context, plan recoveryPlan, own httpa
 }
 
 // lead stops the other members, and starts the new cluster on this replica. If it fails before
-// that, this replica keeps its data, so the command can be repeated. The caller has the turn.
+// that, this replica keeps its data, so the command can be repeated. The caller holds the node's lock.
 func (r *recoverer) lead(ctx context.Context, plan recoveryPlan, own httpapi.Status, basis record) (result httpapi.RecoverResponse, err error) {
-	if !r.cfg.recorded() { // otherwise takeOver stops them, once it has the record
+	// With automatic recovery, takeOver stops the other members after it has claimed the record.
+	if !r.cfg.recorded() {
 		if err := r.stopOthers(ctx, plan, own); err != nil {
 			return result, err
 		}
@@ -212,7 +217,7 @@ func (r *recoverer) lead(ctx context.Context, plan recoveryPlan, own httpapi.Sta
 	if own.ClusterID != "" {
 		aside = r.local.dir.nextSuperseded()
 	}
-	_ = r.local.close() // the backup checks its data
+	_ = r.local.close() // An error does not matter, because the backup verifies the node's data.
 	restored, err := r.restore(ctx, plan)
 	switch {
 	case !r.cfg.recorded():
@@ -272,7 +277,8 @@ func (r *recoverer) restore(ctx context.Context, plan recoveryPlan) (restored no
 	var info node.BackupInfo
 	if _, survived := plan.survivor(); survived {
 		info, err = node.BackupStopped(ctx, node.DiskStorage(string(r.local.dir)), &backup)
-		if info.LargestTTL != largestTTL(plan.old) { // only a wait gives the new cluster the higher one
+		// The new cluster gets a higher largest TTL than the backup's only if the restore waits.
+		if info.LargestTTL != largestTTL(plan.old) {
 			plan.gatesClosed = false
 		}
 	} else {
@@ -293,8 +299,9 @@ func (r *recoverer) restore(ctx context.Context, plan recoveryPlan) (restored no
 	})
 }
 
-// surveyed turns off a restore's check of the old addresses. The plan has made a more precise
-// one, which accepts proxies, and other clusters that have received those addresses.
+// surveyed is a network whose dials all fail, which disables the restore's check that nothing runs at the old
+// addresses. planRecovery has made a more precise check, which accepts proxies, and other clusters that have
+// received those addresses.
 type surveyed struct{ wire.Network }
 
 func (surveyed) Dial(context.Context, string) (net.Conn, error) { return nil, errNoListener }

@@ -363,9 +363,10 @@ func TestBlindSurvey(t *testing.T) {
 	for err, want := range map[error]bool{
 		nil:                      false,
 		context.DeadlineExceeded: true,
-		&net.DNSError{Err: "no such host", IsNotFound: true}:              false,
-		&net.DNSError{Err: "server misbehaving", IsTemporary: true}:       true,
-		&net.DNSError{Err: "server misbehaving"}:                          true, // it refuses the query
+		&net.DNSError{Err: "no such host", IsNotFound: true}:        false,
+		&net.DNSError{Err: "server misbehaving", IsTemporary: true}: true,
+		// The name server refuses the query.
+		&net.DNSError{Err: "server misbehaving"}:                          true,
 		&net.DNSError{Err: "read: connection refused", IsTemporary: true}: false,
 	} {
 		if got := (survey{lookupErr: err}).blind(); got != want {

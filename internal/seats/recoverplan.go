@@ -19,12 +19,13 @@ import (
 // UnknownCluster is what an operator states if the ID of the lost cluster is not known.
 const UnknownCluster = "unknown"
 
-// A mandate is what a challenge allows an automatic recovery. An operator's has none.
+// A mandate holds what a completed challenge allows an automatic recovery to do. In an operator's recovery,
+// only self and recorded are set.
 type mandate struct {
-	challenged record // whose rounds have passed
-	overdue    bool   // no other replica has recovered in time, so one of them may be sick
+	challenged record // All rounds of this record's challenge have passed.
+	overdue    bool   // No other replica has recovered the cluster in time, so one of them may be faulty.
 	self       string // the incarnation of this replica's node
-	recorded   string // the cluster that the store names, also for an operator
+	recorded   string // The store's record names this cluster.
 }
 
 func (m mandate) automatic() bool { return !m.challenged.absent() }
@@ -37,10 +38,10 @@ func (d deferral) Unwrap() error { return d.error }
 // A recoveryPlan says which cluster a recovery replaces, and from which data.
 type recoveryPlan struct {
 	old httpapi.Lineage
-	// members are the replicas whose nodes belong to it, with the newest log first.
+	// members are the replicas whose nodes belong to the old cluster, with the newest log first.
 	members []httpapi.Status
 	source  httpapi.Status // the member whose records the recovery keeps, if it has any
-	// gatesClosed says that the challenge has outlasted the permits of all its replicas.
+	// gatesClosed says that the challenge has outlasted the permits of all replicas of the old cluster.
 	gatesClosed bool
 	clocks      clocks
 }
@@ -84,7 +85,8 @@ func planRecovery(req httpapi.RecoverRequest, found survey, m mandate) (p recove
 	if err := m.checkLeaders(req.OldCluster, found.replicas); err != nil {
 		return p, err
 	}
-	if m.automatic() { // a cluster with another store says nothing about this one's TTL
+	// Ignore clusters with another store, because their TTLs say nothing about the lost cluster's.
+	if m.automatic() {
 		all := found.replicas
 		found.replicas = slices.DeleteFunc(slices.Clone(all), func(s httpapi.Status) bool { return m.isStranger(s, req.OldCluster, all) })
 	}
@@ -170,7 +172,8 @@ func (p recoveryPlan) member(incarnation string) httpapi.Status {
 	return p.members[i]
 }
 
-// hasMajority reports whether the running members are a majority of these voters, even if one is sick.
+// hasMajority reports whether a majority of the voters in members is running. If oneIsSick is set, it assumes
+// that one of the running voters is faulty, and does not count that voter.
 func (p recoveryPlan) hasMajority(members []httpapi.Member, oneIsSick bool) bool {
 	var voters, running int
 	for _, m := range members {

@@ -13,10 +13,11 @@ const (
 	restAfter = 3 * time.Second
 )
 
-// A rhythm decides when the loops take their next step. While a spare has nothing to do, they
-// rest until an event stirs them. They then step at the next tick, as if they had never rested.
+// A rhythm decides when the loops take their next step. While a spare has nothing to do, the loops rest: they
+// step only every restTick. After stir reports an event, they step at the next tick, so resting does not delay
+// their reaction.
 type rhythm struct {
-	idle func() bool // only an event can give the replica work within restTick
+	idle func() bool // idle reports whether only an event can give the replica work within restTick.
 
 	mu      sync.Mutex
 	stirred time.Time
@@ -32,7 +33,7 @@ func (r *rhythm) stir() {
 	r.events = make(chan struct{})
 }
 
-// await returns at the next tick that needs a step, and rests at most until the tick of limit.
+// await waits until a loop's next step is due. A resting loop waits at most until the tick nearest to limit.
 func (r *rhythm) await(ctx context.Context, limit time.Time) {
 	r.mu.Lock()
 	stirred, events := r.stirred, r.events

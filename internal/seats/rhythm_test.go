@@ -28,7 +28,7 @@ func TestRestingSpareTakesAReleasedSeat(t *testing.T) {
 	simulateWithStore(t, func(l storeLab) {
 		spare, _ := restingSpare(l)
 		l.voters()[1].HandOver()
-		time.Sleep(3 * tick) // the voter's step, the spare's, and a follower's delay
+		time.Sleep(3 * tick) // Allow one tick each for the voter's step, the spare's step and a follower's delay.
 		if table, _ := spare.conn.seats(); !table.seats(spare.ID()) {
 			l.Errorf("the seats are %+v", table)
 		}

@@ -23,7 +23,7 @@ type seat struct {
 
 func (s seat) vacant() bool { return !s.held || s.expired }
 
-// A seatTable has all possible seats, because replicas differ in their count during a rollout.
+// A seatTable has all possible seats, because replicas can differ in Config.Count during a rollout.
 type seatTable [maxCount]seat
 
 // taken returns the number of seats that are not vacant.
@@ -31,7 +31,8 @@ func (b seatTable) taken() int { return b.count(func(seat) bool { return true })
 
 func (b seatTable) seats(id string) bool { return b.count(func(s seat) bool { return s.id == id }) > 0 }
 
-// inDomain returns the number of seats in a failure domain. Replicas without one share none.
+// inDomain returns the number of taken seats in a failure domain. It returns 0 for the empty domain, because
+// replicas without a domain are not assumed to fail together.
 func (b seatTable) inDomain(domain string) int {
 	return b.count(func(s seat) bool { return domain != "" && s.domain == domain })
 }

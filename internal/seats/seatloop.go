@@ -20,14 +20,14 @@ type seatLoop struct {
 	local *localNode
 	conn  *connection
 
-	granted   seatTable // its own grants, which the client's copy may not show yet
+	granted   seatTable // granted are the replica's own grants, which the client's copy may not show yet.
 	last      seatTable
 	changed   [maxCount]time.Time
 	renewed   time.Time
 	lastState nodeState
-	since     time.Time // of lastState, while the replica has a seat and the cluster has a leader
+	since     time.Time // Since this time, the replica has been in lastState with a seat and a leader.
 	lapses    int
-	lapsed    time.Time // or when the replica was last disconnected
+	lapsed    time.Time // lapsed is when the replica last had a lapse or was disconnected.
 }
 
 func (l *seatLoop) step(ctx context.Context) {
@@ -41,7 +41,7 @@ func (l *seatLoop) step(ctx context.Context) {
 	case take:
 		ask := tenure.Ask{Key: l.conn.keys[number], RequestID: rand.Text(), TTL: ttl}
 		l.noteGrant(number, l.conn.client.Acquire(ctx, tenure.AcquireRequest{Owner: now.self.owner(), Asks: []tenure.Ask{ask}}))
-		l.observe() // a restarted voter is then ready before the next tick
+		l.observe() // Publish the grant now, so that a restarted voter is ready before the next tick.
 	case displace:
 		l.noteGrant(number, l.release(ctx, number, tenure.Successor{Owner: now.self.owner(), RequestID: rand.Text(), TTL: ttl}))
 	case resign:
@@ -53,7 +53,7 @@ func (l *seatLoop) step(ctx context.Context) {
 	}
 }
 
-// observe returns the present situation, and records how long its parts have lasted.
+// observe collects the inputs of the next decision, and records how long each condition has lasted.
 func (l *seatLoop) observe() seating {
 	now := seating{want: l.cfg.Count, state: l.local.state(), leaving: l.life.leavingFor() > 0, running: time.Since(l.life.opened)}
 	now.table, now.connected = l.conn.seats()

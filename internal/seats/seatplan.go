@@ -8,12 +8,12 @@ import (
 const (
 	// deference is how long a replica leaves a vacant seat to a more suitable one.
 	deference = 400 * time.Millisecond
-	// joinPatience and catchUpPatience are how long a replica keeps a seat without being a
-	// working member, and without a vote. They double with each lapse.
+	// A replica gives up its seat if its node has not worked for joinPatience, or has been catching up for
+	// catchUpPatience. Both times double with each lapse (see maxLapses).
 	joinPatience    = 10 * time.Second
 	catchUpPatience = time.Minute
-	// A spare displaces a voter of a crowded domain once it has run for provenAfter, and the
-	// seats have not changed for steadyAfter. Each lapse multiplies the latter by four.
+	// A spare takes a seat from a failure domain that has a majority once the spare has run for provenAfter,
+	// and the seats have not changed for steadyAfter. Each lapse multiplies steadyAfter by four.
 	provenAfter = 15 * time.Second
 	steadyAfter = 5 * time.Second
 
@@ -30,26 +30,26 @@ const (
 type nodeState int32
 
 const (
-	outside    nodeState = iota // it is no member
-	stalled                     // it has a vote, but cannot serve
-	catchingUp                  // it is a member without a vote
-	working                     // it votes, or waits for a third replica; see roster.inReserve
+	outside    nodeState = iota // The node is not a member.
+	stalled                     // The node has a vote, but cannot serve.
+	catchingUp                  // The node is a member without a vote.
+	working                     // The node votes, or waits for a third replica; see roster.inReserve.
 )
 
 // A seating is everything on which a replica's next move with a seat depends.
 type seating struct {
 	want      int
 	table     seatTable
-	unchanged [maxCount]time.Duration // for each seat
+	unchanged [maxCount]time.Duration // Each seat has been unchanged for this long.
 	connected bool
 
 	self      occupant
 	state     nodeState
-	stuck     time.Duration // in that state, with a seat and a leader
+	stuck     time.Duration // The node has been in its state for this long, with a seat and a leader.
 	running   time.Duration
 	lapses    int
 	leaving   bool
-	unreached bool // no voter has connected to it yet
+	unreached bool // No voter has connected to this replica yet.
 }
 
 type move int
@@ -117,9 +117,10 @@ func (s seating) nextWithoutSeat() (move, int) {
 	return wait, 0
 }
 
-// delay returns how long a seat must have been vacant for this replica to take it. An
-// unreliable replica gives the holder of an expired seat more time to return, so two of them
-// stop replacing each other. It does not keep a voter that has released its seat waiting.
+// delay returns how long a seat must have been vacant for this replica to take it. A replica that has had
+// lapses gives the holder of an expired seat more time to return, so that two unreliable replicas stop
+// replacing each other. That backoff does not apply to a released seat, whose voter is waiting for a
+// successor.
 func (s seating) delay(vacant seat) time.Duration {
 	switch {
 	case s.state == working:

@@ -29,7 +29,8 @@ func (k *Keeper) Referral() *wire.Referral { return k.conn.publicReferral() }
 // MayGrant implements [httpapi.Keeper].
 func (k *Keeper) MayGrant() bool { return !k.local.unconfirmed.Load() }
 
-// Nodes implements [httpapi.Keeper]. During a recovery, any seed may start a rival cluster.
+// Nodes implements [httpapi.Keeper]. During an init or a recovery it includes the seeds, because any of them
+// may start a rival cluster.
 func (k *Keeper) Nodes() []string {
 	known := k.view.Snapshot()
 	found := k.peers.lastSurvey()
@@ -58,8 +59,8 @@ func (k *Keeper) CheckFollowed() error {
 	return refuse("cluster %s has replaced this replica's, and has not responded to it yet: %s", known.ClusterID, k.advisor.noLeader())
 }
 
-// Ready returns nil if the replica reaches a leader. Until it has been ready once, it must
-// also vote or be surplus, so that a rollout does not stop the next voter too early.
+// Ready returns nil if the replica reaches a leader. To become ready for the first time, the replica must also
+// vote or be a spare of a complete cluster, so that a rollout does not stop the next voter too early.
 func (k *Keeper) Ready() error {
 	if err := k.life.checkRunning(); err != nil {
 		return err
@@ -90,7 +91,7 @@ func (k *Keeper) Ready() error {
 func (k *Keeper) Seats() *httpapi.Seats {
 	b, connected := k.conn.seats()
 	s := &httpapi.Seats{Name: k.cfg.Name, Count: k.cfg.Count, Connected: connected, Closing: k.life.closing.Load(), AutoRecover: k.cfg.recorded(), Permits: k.cfg.recorded()}
-	s.Holders = []httpapi.Seat{} // JSON has empty lists, and not null
+	s.Holders = []httpapi.Seat{} // An empty slice is encoded as [], and not as null.
 	s.Voters = append([]string{}, k.view.Snapshot().Voters()...)
 	s.Seeds = k.cfg.Seeds
 	s.Callers = k.peers.callers.list()

@@ -17,7 +17,7 @@ import (
 // serveAgain is how soon after a loss the fleet must grant keys again.
 const serveAgain = 45 * time.Second
 
-// A memoryStore has the record, and the faults of a store.
+// A memoryStore holds the record, and can simulate the faults of a store.
 type memoryStore struct {
 	mu       sync.Mutex
 	stored   []byte
@@ -90,7 +90,7 @@ func (s *memoryStore) allUsePermits(context.Context, *client.Client) (bool, erro
 	return !s.unpermitted.Load(), nil
 }
 
-// useStore gives a replica the flag.
+// useStore configures a replica for automatic recovery.
 func useStore(cfg *Config, s *memoryStore, host string) {
 	cfg.Record = storeView{s, host}
 	cfg.AllUsePermits = s.allUsePermits
@@ -131,7 +131,7 @@ func simulateWithStore(t *testing.T, scenario func(storeLab)) {
 
 func noTenants(context.Context) (uint64, error) { return 0, nil }
 
-// launch starts a replica with the flag.
+// launch starts a replica with automatic recovery.
 func (l storeLab) launch(cfg Config) *replica {
 	l.Helper()
 	useStore(&cfg, l.store, cfg.Node.ID)

@@ -15,7 +15,7 @@ const separateEnvironments = "if one belongs to another environment, keep all da
 	"if both addresses are this environment's, stop the replicas that are in the wrong cluster"
 
 // newestClusters returns the clusters that the replicas know and that no known cluster has replaced.
-// It has the last replica that knows each.
+// It maps each cluster's ID to the last of the replicas that knows the cluster.
 func newestClusters(replicas []httpapi.Status) map[string]httpapi.Status {
 	newest := make(map[string]httpapi.Status)
 	for _, s := range replicas {
@@ -42,9 +42,9 @@ func related(a, b httpapi.Lineage) bool {
 	return slices.Contains(past, b.ClusterID) || slices.ContainsFunc(b.Predecessors, func(id string) bool { return slices.Contains(past, id) })
 }
 
-// isStranger reports whether a recovery of the stated cluster may take a replica for another
-// environment's. An unrelated cluster may also be a second one of this environment. Only the operator
-// can exclude that, by naming the lost cluster, or a different store that records the other one.
+// isStranger reports whether a recovery of the stated cluster may assume that s belongs to another
+// environment. An unrelated cluster could also be a second cluster of this environment. Only two things rule
+// that out: the operator names the lost cluster, or a different store records the unrelated cluster.
 func (m mandate) isStranger(s httpapi.Status, stated string, replicas []httpapi.Status) bool {
 	unrelated := slices.ContainsFunc(replicas, func(lost httpapi.Status) bool {
 		return knowsCluster(lost) && lost.Seats.ClusterID == stated && !related(lost.Seats.Lineage, s.Seats.Lineage)
@@ -52,8 +52,8 @@ func (m mandate) isStranger(s httpapi.Status, stated string, replicas []httpapi.
 	return knowsCluster(s) && unrelated && s.Seats.ClusterID != m.recorded && (isRecorded(s) || !m.automatic())
 }
 
-// checkLeaders refuses a recovery while a cluster has a leader, unless that cluster is a stranger.
-// A stranger's own replica recovers nothing.
+// checkLeaders refuses a recovery while a cluster has a leader, unless that cluster belongs to another
+// environment. It also refuses if this replica itself belongs to that other cluster.
 func (m mandate) checkLeaders(stated string, replicas []httpapi.Status) error {
 	i := slices.IndexFunc(replicas, func(s httpapi.Status) bool {
 		if m.isStranger(s, stated, replicas) {
@@ -71,14 +71,16 @@ func (m mandate) checkLeaders(stated string, replicas []httpapi.Status) error {
 	return refuse("replica %s has heard from a leader of cluster %s in the last %v, so nothing was changed", replicas[i].ID, replicas[i].Seats.ClusterID, staleAfter)
 }
 
-// candidates returns the clusters in a survey that a replica without one could join. The store's
-// record counts too, if another store records one of them.
+// candidates returns the clusters in a survey that a replica without a cluster could join. If any surveyed
+// replica's cluster is recorded in that replica's store, the cluster in this replica's store counts too.
 func (p *surveyor) candidates(found survey) map[string]httpapi.Status {
 	replicas := slices.Concat(found.replicas, found.late)
 	if slices.ContainsFunc(replicas, isRecorded) {
 		replicas = append(replicas, p.store.watched().record.asReplica())
 	}
-	slices.Reverse(replicas) // a seed responds before the voters that it names, and the advice needs its address
+	// The advice needs a seed's address. A seed responds before the voters that it names, and newestClusters
+	// keeps the last replica.
+	slices.Reverse(replicas)
 	return newestClusters(slices.DeleteFunc(replicas, func(s httpapi.Status) bool {
 		return s.Seats.ClusterID == p.cfg.Node.AbandonedRestore
 	}))
@@ -89,8 +91,8 @@ func isRecorded(s httpapi.Status) bool {
 	return knowsCluster(s) && s.Seats.Recorded == s.Seats.ClusterID
 }
 
-// chooseFirst gives a replica its first cluster if a whole survey has found only one. A seed can
-// list an address that another environment has received since.
+// chooseFirst gives a replica its first cluster if a whole survey has found only one. A single response is not
+// enough, because a seed can list an address that now belongs to another environment.
 func (p *surveyor) chooseFirst(found survey) {
 	if watch := p.store.watched(); p.cfg.recorded() && watch.ended.IsZero() && watch.failure == nil {
 		return // the first read of the record is still running

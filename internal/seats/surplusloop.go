@@ -15,8 +15,9 @@ import (
 // surplusInterval is the pause after a check that has failed.
 const surplusInterval = 500 * time.Millisecond
 
-// A surplusLoop finds out whether a new spare may be ready without a vote. A rollout stops a voter
-// as soon as it is, so the cluster must be complete, and its leader must be able to admit this spare.
+// A surplusLoop checks whether a new spare may report that it is ready without a vote. A rollout stops a voter
+// as soon as the spare is ready, so every seat must have a voter, and the leader must be able to admit this
+// spare.
 type surplusLoop struct {
 	cfg   *Config
 	local *localNode
@@ -33,7 +34,8 @@ func (l *surplusLoop) step(ctx context.Context) {
 		return
 	}
 	if b, _ := l.conn.seats(); b.taken() < l.cfg.Count && !l.conn.seated.Load() {
-		return // the replica cannot be surplus, and many may be waiting
+		// The check cannot pass while a seat is vacant, and many replicas may be waiting, so send no request.
+		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()

@@ -18,13 +18,14 @@ import (
 	"example.com/tenure/node"
 )
 
-// A visit is one request for a status. It sees the parts of the response that the API's client hides.
+// A visit is the http.RoundTripper of one status request. It reads the status code and the headers, which the
+// API's client does not expose.
 type visit struct {
 	timeout   time.Duration
 	caller    string // this replica's address, if it introduces itself
-	toCaller  bool   // only an introduction has led to the other replica
+	toCaller  bool   // The other replica is known only from its introduction.
 	transport http.RoundTripper
-	date      time.Time // by the other replica's clock
+	date      time.Time // The response's Date header shows the other replica's clock.
 }
 
 func (v *visit) RoundTrip(request *http.Request) (*http.Response, error) {
@@ -37,7 +38,8 @@ func (v *visit) RoundTrip(request *http.Request) (*http.Response, error) {
 		return nil, err
 	}
 	gateway := response.StatusCode >= http.StatusBadGateway && response.StatusCode <= http.StatusGatewayTimeout
-	if gateway && !strings.Contains(response.Header.Get("Content-Type"), "json") { // a node's refusals are JSON
+	// A node's own errors are JSON, so any other such response comes from a proxy.
+	if gateway && !strings.Contains(response.Header.Get("Content-Type"), "json") {
 		_ = response.Body.Close()
 		return nil, fmt.Errorf("%w: a proxy responded %s", errNoListener, response.Status)
 	}
@@ -73,7 +75,8 @@ func NewHTTPClient(cfg node.Config) *http.Client {
 		if cfg.TLS == nil {
 			return dial(ctx)
 		}
-		ctx, cancel := context.WithTimeout(ctx, 2*proxyTimeout) // a transport's dial outlives its request
+		// The dial needs its own timeout, because http.Transport lets it outlive the request.
+		ctx, cancel := context.WithTimeout(ctx, 2*proxyTimeout)
 		defer cancel()
 		return cfg.TLS.Dial(ctx, dial, addr)
 	}
