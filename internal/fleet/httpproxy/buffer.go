@@ -72,7 +72,7 @@ func (b *buffer) writeTo(w io.Writer) (n int, err error) {
 	return n, err
 }
 
-// free leaves the buffer empty.
+// free returns the memory to its pool, and leaves the buffer empty.
 func (b *buffer) free() {
 	if b.pooled != nil {
 		pools[bits.Len(uint(cap(*b.pooled)-1))].Put(b.pooled)

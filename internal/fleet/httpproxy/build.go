@@ -13,7 +13,8 @@ import (
 // A Build identifies an executable, as "PLATFORM.DIGEST". It is empty if that is unknown.
 type Build string
 
-// buildIDRange is the start of an executable, in which Go's linker puts a hash of the whole program.
+// buildIDRange is how many bytes of an executable are hashed. The start of the file is enough, because Go's
+// linker puts a hash of the whole program there.
 const buildIDRange = 64 << 10
 
 // OwnBuild returns the build of this process.
@@ -33,8 +34,8 @@ var OwnBuild = sync.OnceValue(func() Build {
 	return Build(fmt.Sprintf("%s.%x", runtime.GOARCH, digest.Sum32()))
 })
 
-// mayDiffer reports whether two builds may have different routes. The executables for two platforms
-// always differ, so they show nothing.
+// mayDiffer reports whether two builds may have different routes. The executables for two platforms always
+// differ, so that difference is ignored.
 func (b Build) mayDiffer(other Build) bool {
 	platform, _, _ := strings.Cut(string(b), ".")
 	return b != other && (b == "" || other == "" || strings.HasPrefix(string(other), platform+"."))

@@ -24,7 +24,7 @@ type Streams struct {
 	Cut func(route string)
 }
 
-// LastCallTime is the end of a drain's time, in which forwarded long polls and streams are closed.
+// LastCallTime is reserved before a drain's deadline for closing forwarded long polls and streams.
 const LastCallTime = 2 * time.Second
 
 type lastCallKey struct{}
@@ -45,7 +45,7 @@ func (x *Exchange) lastCall() <-chan struct{} {
 // after Proxy.Drained.
 const drainedPatiences = 5
 
-// ErrDrained ends such a request.
+// ErrDrained is the error of a forwarded request for whose response a drained replica has stopped waiting.
 var ErrDrained = errors.New("the forwarding replica is shutting down")
 
 // outlasts waits until an event occurs or lastCall is closed. It returns false if done is closed first.
@@ -68,7 +68,7 @@ func (a *attempt) limitAfterDrain() (release func()) {
 	}
 	stop := context.AfterFunc(a.proxy.Streams.Emptied, func() {
 		waits := outlasts(a.proxy.Drained.Done(), lastCall, responded)
-		for uploading := true; waits && uploading; { // an upload of known length ends without help
+		for uploading := true; waits && uploading; { // An upload of known length is finite, so it may finish.
 			uploading = a.body.stream != nil && a.arrived.ContentLength > 0 && a.body.stream.result() == nil
 			waits = outlasts(time.After(drainedPatiences*a.proxy.Patience), lastCall, responded)
 		}
@@ -87,7 +87,8 @@ func (a *attempt) limitAfterDrain() (release func()) {
 	return func() { stop(); close(responded) }
 }
 
-// stopAfterDrain cancels a stream and calls interrupt, but first gives a finite one time to end.
+// stopAfterDrain cancels a forwarded stream and calls interrupt once the replica has drained. A finite stream
+// first gets time to finish.
 func (a *attempt) stopAfterDrain(finite bool, interrupt func()) (release func()) {
 	drained, due := a.proxy.Drained, time.Now()
 	if finite {

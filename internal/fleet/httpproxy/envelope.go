@@ -26,7 +26,7 @@ const (
 	keyRepeats  = "n"     // NAME:COUNT, for a header whose last two values are equal
 	keyBodySum  = "sum"   // checksum of the body after the sender's middleware
 	keyWantSum  = "check" // the receipt must have a checksum
-	keyTimeLeft = "left"  // until the sender's deadline, after which the request must not start
+	keyTimeLeft = "left"  // The request must not start once this duration has passed.
 	keyUnasked  = "u"     // the owner can read a held body without admitting the request
 	keyTLS      = "tls"   // VERSION,CIPHER,PROTOCOL,SERVERNAME
 	keyCerts    = "certs" // the client's certificates

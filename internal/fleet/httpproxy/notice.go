@@ -11,7 +11,7 @@ import (
 // noticed a cancellation. If not, the handler has finished its work as if there had been none.
 type handlerContext struct {
 	context.Context
-	read    Gate // of a request that can run again, or nil
+	read    Gate // read is nil unless the request is a read, which can run again.
 	noticed atomic.Bool
 }
 
@@ -40,13 +40,14 @@ func (c *handlerContext) Err() error { return c.report(c.Context.Err()) }
 func (c *handlerContext) Value(key any) any {
 	value := c.Context.Value(key)
 	switch value.(type) {
-	case context.Context, Gate: // context.Cause and fleet.BeforeSend look these up
+	case context.Context, Gate: // context.Cause and fleet.BeforeSend look up values of these types.
 		c.watch()
 	}
 	return value
 }
 
-// Wait implements [ctxwait.Waiter]. After false, its caller uses Done.
+// Wait implements [ctxwait.Waiter]. It need not call watch, because its caller uses Done if Wait returns
+// false.
 func (c *handlerContext) Wait(ready <-chan struct{}) bool {
 	waiter, ok := c.Context.(ctxwait.Waiter)
 	return ok && waiter.Wait(ready)

@@ -25,21 +25,23 @@ type peer struct {
 	id        link.Identity
 	base      *url.URL
 	transport http.RoundTripper
-	unlimited *http.Transport // for probes, if transport limits its connections
+	unlimited *http.Transport // Probes use this copy if transport limits its connections.
 	managed   bool            // transport is this peer's own, and connects through dial
 	screens   bool            // new connections speak plain HTTP/1, so screen can use them
 	used      time.Time       // guarded by proxy.mu
 
-	unanswered   atomic.Bool               // no response has arrived since the last request was sent
-	unidentified atomic.Pointer[time.Time] // when a response last failed the identity check, if none passed since
-	suspected    atomic.Pointer[time.Time] // when the server first responded unlike this replica's
-	verdict      atomic.Pointer[error]     // the result of the last check that got a response
+	unanswered atomic.Bool // no response has arrived since the last request was sent
+	// unidentified is when the identity check last failed. A response that passes resets it to nil.
+	unidentified atomic.Pointer[time.Time]
+	// suspected is when the server first routed a check differently from this replica's own server.
+	suspected atomic.Pointer[time.Time]
+	verdict   atomic.Pointer[error] // the result of the last check that got a response
 
 	dropsContinue atomic.Bool // status 100 arrives only if the request has Expect
 
 	doubts   atomic.Uint64 // counts the events after which another server may have the address
 	cleared  atomic.Uint64 // the value of doubts before the last check that passed
-	checking chan struct{} // held during such a check
+	checking chan struct{} // checking holds a token while clearDoubts runs a check.
 }
 
 // ParseAddr parses a replica's address: HOST:PORT or a URL.
@@ -86,7 +88,7 @@ func newPeer(proxy *Proxy, to Target) *peer {
 	t.DisableCompression = true
 	t.ExpectContinueTimeout = 0 // heldBody waits instead
 	if t.TLSClientConfig != nil && slices.Contains(t.TLSClientConfig.NextProtos, "h2") {
-		t.ForceAttemptHTTP2 = true // setting DialContext would turn it off
+		t.ForceAttemptHTTP2 = true // Setting DialContext would otherwise disable HTTP/2.
 	}
 	p.transport, p.managed = t, true
 	if t.MaxConnsPerHost > 0 { // slow requests could occupy all connections
@@ -151,7 +153,7 @@ func (p *peer) dial(ctx context.Context, _, addr string) (net.Conn, error) {
 // A conn is a connection to a peer.
 type conn struct {
 	net.Conn
-	identified atomic.Bool // it has carried the peer's proof
+	identified atomic.Bool // The peer has proved its identity on this connection.
 	closing    sync.Once
 	closed     chan struct{}
 }

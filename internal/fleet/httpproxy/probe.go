@@ -34,7 +34,8 @@ func (p *Proxy) Probe(ctx context.Context, to Target, thorough bool) error {
 	if at := peer.unidentified.Load(); at != nil && time.Since(*at) < identityMemory {
 		return link.ErrIdentity
 	}
-	if (thorough || peer.unanswered.Load()) && to.Advert != "" { // an older replica could take the path for a tenant's
+	// A replica without an advert could mistake probePath for the path of a tenant.
+	if (thorough || peer.unanswered.Load()) && to.Advert != "" {
 		err := peer.probe(ctx, probePath)
 		if err == nil {
 			peer.unanswered.Store(false)
@@ -44,7 +45,7 @@ func (p *Proxy) Probe(ctx context.Context, to Target, thorough bool) error {
 		if ctx.Err() != nil || errors.As(err, &failure) && failure.Timeout() {
 			return err
 		}
-		// Nothing hangs, but middleware may drop a request without credentials.
+		// The handlers do not hang. Middleware may have dropped the request because it has no credentials.
 	}
 	return peer.probe(ctx, "*")
 }

@@ -61,13 +61,13 @@ type Proxy struct {
 	Gateway   bool // the process serves no tenants, so its middleware differs from an owner's
 	Patience  time.Duration
 	TTL       time.Duration
-	Drained   context.Context                    // streams that pass through end when it is cancelled
+	Drained   context.Context                    // Forwarded streams end when Drained is cancelled.
 	Inject    func(context.Context, http.Header) // if not nil, adds headers to each forwarded request
 	Moves     func(tenant string) bool           // reports whether a tenant is changing its owner
 
 	BypassWarning sync.Once // see Exchange.Bypassed
 
-	stallTimers sync.Pool // of *stallTimer
+	stallTimers sync.Pool // The pool holds *stallTimer values.
 
 	mu    sync.Mutex
 	peers map[Target]*peer

@@ -117,8 +117,8 @@ func (a *attempt) copyHeader(h http.Header, e *envelope) {
 				h[name] = []string{"trailers"}
 			}
 		case "Idempotency-Key", "X-Idempotency-Key":
-			// http.Transport resends such a request when a connection breaks, even if
-			// it has run. It only recognizes the canonical spelling.
+			// http.Transport resends such a request when a connection breaks, even if it has run. The
+			// lowercase name hides the header from the transport.
 			delete(h, name)
 			h[strings.ToLower(name)] = values
 		}

@@ -18,14 +18,14 @@ import (
 // missing proof alone is not a failure.
 
 const (
-	// maxCheckResponse limits what is read from a server that may be anything.
+	// maxCheckResponse limits what is read from a server whose identity is unknown.
 	maxCheckResponse = 64 << 10
 	// checkTimeout limits a check through the transport, which may have no
 	// connection to spare until the waiting request is done.
 	checkTimeout = time.Second
 )
 
-// checkRequest has none of the client's query, headers or body.
+// checkRequest returns an identity check, which has none of the client's query, headers or body.
 func (a *attempt) checkRequest(base *url.URL) *http.Request {
 	u := a.urlAt(base)
 	u.RawQuery, u.ForceQuery = base.RawQuery, false
@@ -65,7 +65,9 @@ func (p *peer) traceDials(t *httptrace.ClientTrace) *httptrace.ClientTrace {
 
 // noteConn records a new connection that screen has not seen.
 func (p *peer) noteConn(info httptrace.GotConnInfo) {
-	if !p.screens && (!info.Reused || p.doubts.Load() == 0) { // the first may predate the peer
+	// The first connection counts even if it is reused, because a shared transport may have opened it to an
+	// earlier process at this address.
+	if !p.screens && (!info.Reused || p.doubts.Load() == 0) {
 		p.doubts.Add(1)
 	}
 }
@@ -78,8 +80,8 @@ func (a *attempt) clearDoubts() error {
 	if p.cleared.Load() >= needed {
 		return nil
 	}
-	// A cancelled attempt waits too: only closing its connection would keep it from
-	// being sent, and other requests may share that.
+	// A cancelled attempt waits too: only closing its connection would keep it from being sent, and other
+	// requests may share that connection.
 	p.checking <- struct{}{}
 	defer func() { <-p.checking }()
 	if p.cleared.Load() >= needed {
@@ -161,7 +163,8 @@ func (a *attempt) unlikeThisService(theirs routing) bool {
 	if response == nil {
 		return false
 	}
-	// Some routers respond with 404 to an unknown method, so that says little about this one.
+	// Some routers respond with 404 to an unknown method, so a 404 from this replica's own server says little
+	// about its routes.
 	if own := routingOf(response); own == theirs || theirs != acceptsAnything && (own == filtered || own == noPath) {
 		return false
 	}
@@ -178,7 +181,8 @@ func ask(transport http.RoundTripper, request *http.Request) *http.Response {
 	go func() {
 		defer close(result)
 		if response, err := transport.RoundTrip(request.WithContext(ctx)); err == nil {
-			_, _ = io.CopyN(io.Discard, response.Body, maxCheckResponse) // keeps the connection
+			// Reading the body lets the transport reuse the connection.
+			_, _ = io.CopyN(io.Discard, response.Body, maxCheckResponse)
 			_ = response.Body.Close()
 			result <- response
 		}
@@ -191,7 +195,8 @@ func ask(transport http.RoundTripper, request *http.Request) *http.Response {
 	}
 }
 
-// askConn is ask for a connection. It sets Response.Close if that cannot be reused.
+// askConn is like ask, but uses the given connection. It sets Response.Close if the connection cannot be
+// reused.
 func askConn(c io.ReadWriter, request *http.Request) *http.Response {
 	if request.Write(c) != nil {
 		return nil

@@ -12,7 +12,7 @@ import (
 // A request that has waited would otherwise run after its WriteTimeout, and lose its response.
 type hiddenWriter struct {
 	mu      sync.Mutex
-	control *http.ResponseController // nil once the server has the writer back
+	control *http.ResponseController // control is nil once the request has ended.
 }
 
 type hiddenWriterKey struct{}

@@ -8,9 +8,9 @@ import (
 // unrouted reports whether a response comes from an owner that lacks the request's route,
 // as during a rollout. Relaying it would make a temporary condition look final.
 //
-// Other responses that bypass Handle come from the owner's middleware, such as a rate
-// limiter or an idempotency cache, and are relayed. A catch-all route looks the same, so
-// an owner of another version may only refuse a request in that way.
+// Other responses that bypass Handle come from the owner's middleware, such as a rate limiter or an
+// idempotency cache, and are relayed. The response of a catch-all route looks the same, so only errors are
+// relayed if the owner may run another version.
 func (a *attempt) unrouted(response *http.Response, got receipt) bool {
 	if a.peer.advert == "" || a.proxy.Gateway && !isExact(a.r.Pattern) {
 		return false
@@ -18,7 +18,8 @@ func (a *attempt) unrouted(response *http.Response, got receipt) bool {
 	bypassed := got.proof == "" || got.outside
 	switch response.StatusCode {
 	case http.StatusNotFound, http.StatusMethodNotAllowed:
-		// In 0.2.0, Wrap's receipt lacks "outside". Handle's differs unless it is for a stream.
+		// In 0.2.0, Wrap's receipt lacks "outside". A response with a length can still be recognized, because
+		// Handle's receipt would say "buffered" or "length".
 		return bypassed || !got.buffered && !got.length && response.ContentLength > 0
 	case http.StatusNotImplemented:
 		return bypassed
@@ -37,8 +38,8 @@ func isSafe(method string) bool {
 	return method == http.MethodGet || method == http.MethodHead || method == http.MethodOptions || method == http.MethodTrace
 }
 
-// isExact reports whether a gateway's pattern names one route. Behind any other, the
-// owner decides which routes exist.
+// isExact reports whether a gateway's pattern names one route. For any other pattern, the owner decides which
+// routes exist.
 func isExact(pattern string) bool {
 	return strings.Contains(pattern, " ") && !strings.HasSuffix(pattern, "/") && !strings.HasSuffix(pattern, "...}")
 }
