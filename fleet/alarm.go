@@ -41,7 +41,7 @@ func newAlarms[T any](f *Fleet[T], ready <-chan struct{}) *alarm.Scheduler {
 		return func(tenant string, err error) {
 			if err == nil {
 				f.monitor.failures.Resolve(kind, tenant, "")
-			} else { // it must outlast the longest backoff
+			} else { // The problem must stay listed for longer than the longest backoff.
 				f.monitor.failures.Add(load.Failure{Kind: kind, Tenant: tenant, Err: err, Lasts: 2 * time.Hour})
 			}
 		}
@@ -58,7 +58,8 @@ func newAlarms[T any](f *Fleet[T], ready <-chan struct{}) *alarm.Scheduler {
 		},
 		Do: func(ctx context.Context, tenant, route string, timeout time.Duration, work func(context.Context) error) error {
 			err := f.do(Background(ctx), &local.Query{Tenant: tenant, Route: route, Timeout: timeout}, func(ctx context.Context, _ T) error { return work(ctx) })
-			if _, moved := err.(*ElsewhereError); moved { // one that Alarm returned is wrapped
+			// An ElsewhereError from Config.Alarm itself is wrapped, and so does not match.
+			if _, moved := err.(*ElsewhereError); moved {
 				return alarm.ErrElsewhere
 			}
 			return err

@@ -94,7 +94,7 @@ func (a *agenda) firings(tenant string) []firing {
 	return slices.Clone(a.ran[tenant])
 }
 
-// set replaces a tenant's schedule with work after these delays.
+// expect checks that n pieces of work have run, none early and none delayed by more than late.
 func (a *agenda) set(r *replica, tenant string, delays ...time.Duration) error {
 	return r.use(tenant, func(_ context.Context, b *book) error {
 		return a.change(b, func([]time.Time) (times []time.Time) {

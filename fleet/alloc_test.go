@@ -18,7 +18,8 @@ func (w nullResponse) Header() http.Header       { return http.Header(w) }
 func (nullResponse) WriteHeader(int)             {}
 func (nullResponse) Write(p []byte) (int, error) { return len(p), nil }
 
-// allocations returns those of one request, whose context can be cancelled as in a server.
+// allocations returns the number of allocations of one request, whose context can be cancelled as in a
+// server.
 func allocations(t *testing.T, h http.Handler) float64 {
 	request, body, w := httptest.NewRequest("PUT", "/", nil), new(strings.Reader), nullResponse{}
 	request.Body, request.ContentLength = io.NopCloser(body), 5

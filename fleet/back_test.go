@@ -11,8 +11,7 @@ import (
 	"example.com/tenure/holder"
 )
 
-// Goal: requests are passed on to a replica that was taken for dead and came back while
-// nobody looked.
+// Goal: requests are forwarded to a replica that was considered dead and has come back unnoticed.
 func backUnseen(t *testing.T) {
 	inWorld(t, 2, 1, func(w *world) {
 		w.change = func(c *fleet.Config[*book]) {
@@ -60,7 +59,7 @@ func lateAndBack(t *testing.T) {
 		for _, r := range all {
 			go func() {
 				defer func() { done <- struct{}{} }()
-				// One that reaches the owner before its renewal is told to try again.
+				// A request that reaches the owner before its renewal gets a retryable error.
 				if status, answer := r.post(w.names[0]); r != owner && status != 200 && !strings.Contains(answer, "fenced") {
 					t.Errorf("%s: %d %s", r.name, status, answer)
 				}
@@ -72,8 +71,8 @@ func lateAndBack(t *testing.T) {
 	})
 }
 
-// Goal: a replica whose Open hangs is given no tenant, also when an outage has made the
-// cluster forget that it said so.
+// Goal: a replica whose Open hangs gets no tenant, even if the key that reports the hang has expired during
+// an outage.
 func hungThroughAnOutage(t *testing.T) {
 	skipIfShort(t)
 	var hang chan struct{}
@@ -101,8 +100,7 @@ func hungThroughAnOutage(t *testing.T) {
 	})
 }
 
-// Goal: requests that are passed on to a replica whose end is not known yet go where the
-// tenant is then.
+// Goal: requests that are forwarded to a replica whose exit is not yet known reach the tenant's next owner.
 func endedUnseen(t *testing.T) {
 	inWorld(t, 2, 10, func(w *world) {
 		w.change = func(c *fleet.Config[*book]) {
@@ -127,8 +125,8 @@ func endedUnseen(t *testing.T) {
 	})
 }
 
-// Goal: a replica that is cut off and comes back fails no request: those for tenants that others
-// have taken over are passed on to them as soon as it knows that.
+// Goal: a replica that is cut off and comes back fails no request: those for tenants that others have taken
+// over are forwarded to the new owners as soon as it knows that.
 func backWithoutItsTenants(t *testing.T) {
 	for _, away := range []time.Duration{holder.DefaultTTL - 100*time.Millisecond, 2 * holder.DefaultTTL} {
 		inWorld(t, 3, 30, asIs, func(w *world, all []*replica) {

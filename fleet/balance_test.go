@@ -14,8 +14,8 @@ import (
 	"example.com/tenure/internal/longtest"
 )
 
-// Goal: a replica that runs and can open nothing is tried ever more rarely, as one that
-// crashes is, also where there are few tenants to try it with.
+// Goal: a running replica that can open no tenant is retried with a growing backoff, like one that crashes,
+// even if the fleet has few tenants.
 func unableReplica(t *testing.T) {
 	longtest.Require(t)
 	for _, c := range []struct {
@@ -60,8 +60,8 @@ func twoVersions(t *testing.T) {
 	})
 }
 
-// Goal: tenants that nobody can open move no others, and end no rule: nothing moves for balance while a
-// roll-out is under way, however long they have been broken, and what can be opened is spread once it is over.
+// Goal: tenants that no replica can open do not affect rebalancing. Nothing moves for balance during a
+// rollout, however long they have been broken, and the healthy tenants are spread afterwards.
 func rolloutBesideBroken(t *testing.T) {
 	longtest.Require(t)
 	const tenants, broken = 32, 4
@@ -125,8 +125,8 @@ func crashesAgain(t *testing.T) {
 	})
 }
 
-// Goal: where the replica that was to take a tenant over ends, its owner goes on as if nothing had
-// been: requests under way are not cancelled, and new ones don't wait for them.
+// Goal: if the target of a move exits, the owner keeps serving the tenant. Running requests are not
+// cancelled, and new requests do not wait for them.
 func targetGivesUp(t *testing.T) {
 	inWorld(t, 2, 1, asIs, func(w *world, all []*replica) {
 		from := w.owner(all, w.names[0])
@@ -157,9 +157,9 @@ func targetGivesUp(t *testing.T) {
 	})
 }
 
-// Goal: where the replica that was to take a tenant over is killed, its owner goes on as soon as that
-// is known. One that can't wait for so long releases the tenant to the dead, and it is served again
-// when that lease has expired.
+// Goal: if the target of a move is killed, the owner resumes as soon as it learns of that. An owner that
+// cannot wait so long releases the tenant to the dead replica, and the tenant is served again when that lease
+// has expired.
 func targetDies(t *testing.T) {
 	for patience, longest := range map[time.Duration]time.Duration{
 		3 * holder.DefaultTTL: holder.DefaultTTL * 3 / 4,
@@ -193,8 +193,8 @@ func targetDies(t *testing.T) {
 	}
 }
 
-// Goal: weights that vary by a tenth from list to list move nothing, also where not all replicas can have
-// the same number of tenants; one that stays larger does.
+// Goal: weights that vary by 10% between lists move no tenant, even if the tenants cannot be divided evenly.
+// A weight that stays larger does cause a move.
 func noisyLoad(t *testing.T) {
 	longtest.Require(t)
 	for replicas, tenants := range map[int]int{3: 40, 10: 105} {
@@ -229,7 +229,7 @@ func noisyLoad(t *testing.T) {
 	}
 }
 
-// Goal: of many tenants that have to move few are on their way to one replica at once.
+// Goal: when many tenants must move, only a few move to one replica concurrently.
 func fewMoveAtOnce(t *testing.T) {
 	var now, most atomic.Int64
 	inWorld(t, 2, 200, func(w *world) {

@@ -362,7 +362,7 @@ func TestBackgroundCallsCloseWhatTheyWake(t *testing.T) {
 	})
 }
 
-// Each replica's only place is taken by a call that waits for the other replica.
+// Each replica's only slot is taken by a call that waits for the other replica.
 func TestNestedCallsTakeNoPlace(t *testing.T) {
 	callTest(t, func(t *testing.T, c *callFleet) {
 		limit := func(cfg *fleet.Config[string]) { cfg.MaxRunning = 1 }

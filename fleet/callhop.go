@@ -128,7 +128,8 @@ func (f *Fleet[T]) callTransport() *http.Transport {
 func (f *Fleet[T]) startTLS(ctx context.Context, conn net.Conn, host string) (net.Conn, error) {
 	config := new(tls.Config)
 	if t, ok := f.cfg.Transport.(*http.Transport); ok {
-		config = cmp.Or(t.Clone().TLSClientConfig, config) // the first use of t can write that field
+		// Clone avoids a data race, because the first use of t can write TLSClientConfig.
+		config = cmp.Or(t.Clone().TLSClientConfig, config)
 	}
 	config.ServerName, config.NextProtos = cmp.Or(config.ServerName, host), nil // calls use HTTP/1.1
 	ctx, cancel := context.WithTimeout(ctx, link.HandshakeTimeout)
@@ -143,7 +144,8 @@ func (f *Fleet[T]) startTLS(ctx context.Context, conn net.Conn, host string) (ne
 
 // forwardCall sends a call to another replica. A [*CallError] is that replica's final result.
 func (f *Fleet[T]) forwardCall(ctx context.Context, to Hop, c invocation) ([]byte, Outcome, error) {
-	if !f.announces(to, callsAttr) { // it may be about to
+	// The replica may be about to call Fleet.Calls, so this error lets Route retry.
+	if !f.announces(to, callsAttr) {
 		return nil, NotExecuted, errors.New("it serves no typed calls; it needs a newer release, and Fleet.Calls")
 	}
 	query := url.Values{"tenant": {c.tenant}, "method": {c.method}}
@@ -179,7 +181,8 @@ func (f *Fleet[T]) forwardCall(ctx context.Context, to Hop, c invocation) ([]byt
 		GetConn: func(string) { connected.Store(false) },
 		GotConn: func(httptrace.GotConnInfo) { connected.Store(true) },
 	})
-	process := sha256.Sum256([]byte(to.ID())) // the host name keys the pool
+	// The transport pools connections by host name, so each process gets a name of its own.
+	process := sha256.Sum256([]byte(to.ID()))
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, fmt.Sprintf("http://%x.invalid%s?%s", process[:16], callPath, query.Encode()), bytes.NewReader(c.argument))
 	if err != nil {
 		return nil, NotExecuted, err
@@ -214,7 +217,7 @@ func decodeReply(c invocation, body []byte) ([]byte, Outcome, error) {
 		return reply.Result, Done, nil
 	case reply.Outcome != NotExecuted || !reply.Declined:
 		return nil, reply.Outcome, failure
-	case errors.Is(failure, ErrNoTenant): // Route knows whether that replica decides
+	case errors.Is(failure, ErrNoTenant): // Route knows whether that replica's ErrNoTenant is final.
 		return nil, NotExecuted, fmt.Errorf("%.64q: %w", c.tenant, ErrNoTenant)
 	}
 	return nil, NotExecuted, httpproxy.ErrMoved

@@ -16,7 +16,8 @@ import (
 // clockWait limits how long a new replica waits to compare a suspect clock with the others'.
 const clockWait = time.Second
 
-// startClock precedes the first tenant, which a wrong clock could already harm.
+// startClock starts to compare this replica's clock with those of the other replicas. It runs before the
+// first tenant opens, because a wrong clock could already harm that tenant.
 func (f *Fleet[T]) startClock(ctx context.Context) {
 	listed, err := clocks.List(ctx, f.cfg.Cluster, f.keys)
 	f.work.Go(f.watchClock)
@@ -68,7 +69,7 @@ func (f *Fleet[T]) publishClock(r clocks.Reading, previous *holder.Lease) *holde
 	return lease
 }
 
-// reportClock lists a wrong clock as a problem. One that is far off also gives up its tenants.
+// reportClock lists a wrong clock as a problem. A replica whose clock is far off also gives up its tenants.
 func (f *Fleet[T]) reportClock(offset time.Duration) {
 	verdict := state.ClockRight
 	if offset.Abs() > clocks.Slack {

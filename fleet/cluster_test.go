@@ -37,9 +37,8 @@ func startNodes(t *testing.T) (addrs []string, nodes []*node.Node) {
 	return addrs, nodes
 }
 
-// Goal: replicas that embed no node follow the fleet over one, by a client, also
-// when the node that serves them has gone; and so does a gateway that serves
-// nothing.
+// Goal: replicas and gateways that embed no node follow the fleet through a client, even after the client's
+// node has stopped.
 func TestOverClients(t *testing.T) {
 	t.Parallel()
 	skipIfShort(t)

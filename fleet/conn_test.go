@@ -18,14 +18,14 @@ import (
 	"example.com/tenure/fleet"
 )
 
-// What a request's connection does to the tenant, and the request to those that follow on it.
+// This file tests how a request's connection affects the tenant, and later requests on that connection.
 
-// Goal: a client that stalls, be it while it sends or while it reads, holds up no tenant that has to move for
-// longer than others wait for that.
+// Goal: a client that stalls while it sends or reads does not delay a move for longer than other requests
+// wait.
 func stalledClient(t *testing.T) {
 	for _, request := range []string{
 		"POST /tenant-0000 HTTP/1.1\r\nHost: x\r\nContent-Length: 100\r\n\r\nhello",
-		"GET /answer/2000000 HTTP/1.1\r\nHost: x\r\n\r\n", // which leaves in pieces
+		"GET /answer/2000000 HTTP/1.1\r\nHost: x\r\n\r\n", // This response is sent in pieces.
 		"GET /answer/500000 HTTP/1.1\r\nHost: x\r\n\r\n",
 	} {
 		inWorld(t, 2, 1, asIs, func(w *world, all []*replica) {
@@ -58,8 +58,8 @@ func stalledClient(t *testing.T) {
 	}
 }
 
-// Goal: a client that stalls while it sends holds no tenant up either where it is http's server that waits
-// for the rest: before the first byte of a stream, and when the handler closes the body.
+// Goal: a stalled upload does not block its tenant when net/http itself waits for the rest of the body. It
+// does so before the first byte of a stream, and when the handler closes the body.
 func stalledBody(t *testing.T) {
 	for _, how := range []string{"flush", "large", "close"} {
 		t.Run(how, func(t *testing.T) {
@@ -98,8 +98,8 @@ func stalledBody(t *testing.T) {
 	}
 }
 
-// Goal: after a request whose context has ended, whatever the handler does with the request and the
-// answer after that, the connection is closed or goes on as if nothing had been.
+// Goal: after a cancelled request, the connection is either closed or fully usable, whatever the handler does
+// with the request and the response.
 func connectionOutlivesLastWords(t *testing.T) {
 	const post = "POST /late/x HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\n\r\nhello"
 	for how, c := range map[string]struct {
@@ -162,7 +162,7 @@ func connectionOutlivesLastWords(t *testing.T) {
 	}
 }
 
-// Goal: who reads a body that was closed before is not told that he has read all of it.
+// Goal: a read of a closed body does not report that the whole body has been read.
 func closedBody(t *testing.T) {
 	inWorld(t, 1, 1, asIs, func(w *world, all []*replica) {
 		all[0].mux.Handle("POST /closed/x", all[0].Handle(func(*http.Request) string { return w.names[0] }, func(_ http.ResponseWriter, req *http.Request, _ *book) error {
@@ -188,8 +188,8 @@ func closedBody(t *testing.T) {
 	})
 }
 
-// dialLate connects to a handler over a connection on which a deadline that is set to "now"
-// holds a moment later, as where the goroutine that sets it has to wait for a processor.
+// dialLate connects to a handler over a connection on which a deadline of "now" takes effect a moment late,
+// as when the goroutine that sets it waits for a CPU.
 func dialLate(handler http.Handler) net.Conn {
 	client, server := net.Pipe()
 	l := make(accepted, 1)
@@ -202,13 +202,13 @@ func dialLate(handler http.Handler) net.Conn {
 type lateConn struct{ net.Conn }
 
 func (c lateConn) SetReadDeadline(t time.Time) error {
-	if ago := time.Since(t); ago >= 0 && ago < time.Minute { // none of http's own
+	if ago := time.Since(t); ago >= 0 && ago < time.Minute { // This excludes net/http's own deadlines.
 		time.Sleep(time.Millisecond)
 	}
 	return c.Conn.SetReadDeadline(t)
 }
 
-// What a client sends of a body after its request was answered is no request.
+// Bytes of a body that arrive after the response must not be parsed as a new request.
 func TestRestOfABodyIsNoRequest(t *testing.T) {
 	const rest = "GET /smuggled HTTP/1.1\r\nHost: x\r\n\r\n"
 	for _, how := range []string{"limited", "duplex"} {
@@ -311,12 +311,13 @@ func TestLastBytesAtTheEnd(t *testing.T) {
 	})
 }
 
-// A client that stalls holds no tenant up either where its request was passed on in vain
-// before it is served here: a handler closes the body, and begins to answer.
+// A stalled client does not block its tenant when the request runs locally after a failed attempt to forward
+// it. The handler closes the body, and begins to respond.
 func TestClosedAfterPassingInVain(t *testing.T) {
 	inWorld(t, 2, 1, func(w *world) {
 		w.change = func(c *fleet.Config[*book]) {
-			c.Transport = roundTripper(func(r *http.Request) (*http.Response, error) { // who is asked gives the tenant away just then
+			// The owner gives up the tenant just as the request is forwarded to it.
+			c.Transport = roundTripper(func(r *http.Request) (*http.Response, error) {
 				if err := fleet.Cordon(w.Context(), w.store, "books", strings.TrimSuffix(r.URL.Host, ":80")); err != nil {
 					return nil, err
 				}
@@ -410,7 +411,7 @@ func TestConnectionIsKept(t *testing.T) {
 
 type noHijack struct{ http.ResponseWriter }
 
-// A handler that is told that it can't hijack answers with a status of its own.
+// A handler whose Hijack fails can still respond with its own status.
 func TestFailedHijack(t *testing.T) {
 	inWorld(t, 2, 1, asIs, func(w *world, all []*replica) {
 		owner := w.owner(all, w.names[0])

@@ -23,7 +23,7 @@ func (f *Fleet[T]) Create(ctx context.Context, tenant string) error {
 	return err
 }
 
-// Creating reports whether ctx is that of a Config.Open for which [Fleet.Create] waits.
+// Creating reports whether ctx belongs to a call of Config.Open for which [Fleet.Create] waits.
 func Creating(ctx context.Context) bool { return local.Creating(ctx) }
 
 // Delete deletes a tenant of an [OnDemand] fleet. It holds new requests, waits
@@ -31,10 +31,9 @@ func Creating(ctx context.Context) bool { return local.Creating(ctx) }
 // It calls neither Exists nor Open, and cancels a running Open, so a damaged or
 // unknown tenant can be deleted.
 //
-// After nil, the tenant's data is never read again. After an error it is whole
-// or empty: call Delete again. A later request opens an empty tenant unless Open
-// rejects the name, so remove the account first. To let an operator undo a deletion,
-// see durable.Store.SetKeepDeleted.
+// If Delete returns nil, the tenant's data is never read again. After an error the data is either intact or
+// empty: call Delete again. A later request opens an empty tenant unless Open rejects the name, so remove the
+// account first. To let an operator undo a deletion, see durable.Store.SetKeepDeleted.
 //
 // If another replica is responsible and serves [Fleet.Calls], Delete forwards to it, and
 // returns that replica's error as a [*CallError]. If it does not serve them, or runs
@@ -72,7 +71,7 @@ func (f *Fleet[T]) invokeBuiltin(ctx context.Context, c invocation) (Outcome, er
 		return NotExecuted, fmt.Errorf("replica %s has no built-in method %.64q: %w", f.cfg.Replica, c.method, errors.ErrUnsupported)
 	}
 	call.Serve = func(context.Context, T, *holder.Lease) error { return nil }
-	var referral error // to a replica that did not serve calls at the last attempt
+	var referral error // referral names the responsible replica if it served no calls at the last attempt.
 	if !c.received {
 		call.Forward = func(ctx context.Context, to Hop) (Outcome, error) {
 			referral = nil
@@ -109,6 +108,7 @@ func (f *Fleet[T]) mayServeBuiltinsSoon(to Hop) bool {
 func (f *Fleet[T]) servesBuiltins(to Hop) bool {
 	return read(f, func(t *state.Table) bool {
 		p := t.Peer(to.ID())
-		return p.Attrs.Has(callsAttr) && p.Deletes() || !p.Runs() // then the hop fails, and Route tries again
+		// For a replica that no longer runs, the hop fails and Route tries again.
+		return p.Attrs.Has(callsAttr) && p.Deletes() || !p.Runs()
 	})
 }

@@ -25,20 +25,20 @@ import (
 type disorder struct {
 	*world
 	settings fleet.Config[*book] // the durations of all replicas
-	calm     context.Context     // ends when nothing goes wrong any more
+	calm     context.Context     // calm is cancelled when the faults stop.
 
 	guard  sync.Mutex
 	random *rand.Rand
-	rates  map[string]int // of a thousand calls, how many something strikes
+	rates  map[string]int // rates has the number of injected faults per 1,000 calls.
 	calls  map[call]*calls
 	done   map[string]int  // by request, how often it was done
 	gone   map[string]bool // tenants that the list lacks
-	up     int             // replicas
+	up     int             // up counts the running replicas.
 }
 
 // A call is what a service knows of a tenant at one incarnation of a replica.
 type call struct {
-	at     fleet.Cluster // each has its own
+	at     fleet.Cluster // Each incarnation has its own Cluster value, which identifies it.
 	tenant string
 }
 
@@ -57,7 +57,7 @@ func (d *disorder) strikes(what string) bool {
 	return d.calm.Err() == nil && d.draw(1000) < d.rates[what]
 }
 
-// suffer is what any call of the service may come to.
+// suffer injects a random fault into a callback of the service.
 func (d *disorder) suffer(ctx context.Context) error {
 	pause := d.upTo(5 * time.Millisecond)
 	switch {
@@ -97,7 +97,7 @@ func (d *disorder) note(at fleet.Cluster, tenant, what string, change func(*call
 	}
 }
 
-// configure has the calls of a replica suffer, and watches them.
+// configure injects faults into a replica's callbacks, and checks how they are called.
 func (d *disorder) configure(c *fleet.Config[*book]) {
 	me, opens, closes := c.Cluster, c.Open, c.Close
 	c.Patience, c.OpenTimeout, c.Quiet, c.TTL = d.settings.Patience, d.settings.OpenTimeout, d.settings.Quiet, d.settings.TTL
@@ -146,7 +146,7 @@ func (d *disorder) configure(c *fleet.Config[*book]) {
 	})
 }
 
-// A hasty cluster lists little at once, and its watches fall behind.
+// A hasty cluster returns short pages, and its watches fall behind.
 type hasty struct {
 	fleet.Cluster
 	*disorder
@@ -225,7 +225,7 @@ const disordered = 5
 // whose Open is slow during several kills in a row looks like their cause.
 const maxQuarantined = 4
 
-// strike does something to a replica, and returns the one that is there then.
+// strike injects a fault into a replica, and returns that replica or its replacement.
 func (d *disorder) strike(r *replica) *replica {
 	action, pause := d.draw(7), d.upTo(15*time.Second)
 	switch action {
@@ -266,7 +266,7 @@ func (d *disorder) strike(r *replica) *replica {
 		defer cancel()
 		d.Log(r.name, "drains:", r.Drain(ctx))
 		start := time.Now()
-		_ = r.Close() // what hangs is an error
+		_ = r.Close() // Close returns an error if a callback hangs.
 		if took := time.Since(start); took > 4*d.settings.Patience+time.Second {
 			d.Errorf("%s was closed after %v", r.name, took)
 		}
@@ -279,13 +279,12 @@ func (d *disorder) strike(r *replica) *replica {
 	return r
 }
 
-// Goal: whatever happens to the replicas, the list, the cluster and the service's own
-// functions at once, those are never called beside each other for one tenant, no request is done
-// twice, and each Open that succeeds has its Close. When nothing happens any more
-// all tenants are served soon, in the end evenly, and nothing is left behind.
+// Goal: under concurrent faults of the replicas, the list, the cluster and the callbacks, the callbacks of
+// one tenant never overlap, no request runs twice, and each successful Open has its Close. Once the faults
+// stop, all tenants are soon served and eventually balanced, and nothing leaks.
 func TestDisorder(t *testing.T) {
 	longtest.Require(t)
-	seed := rand.Uint64() // put one here to see nearly the same again
+	seed := rand.Uint64() // Set a fixed seed here to reproduce a run approximately.
 	virtual(t, func(t *testing.T) {
 		w := newWorld(t, 30)
 		w.hangs = true

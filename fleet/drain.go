@@ -36,15 +36,15 @@ func (f *Fleet[T]) Drain(ctx context.Context) error {
 	defer f.markDrained()
 	err := f.tenants.Drain(ctx)
 	if f.cfg.Addr != "" {
-		// Other replicas learn of the last move a moment late. A request that this one
-		// declined returns within one pause.
+		// Other replicas learn of the last move a moment late. If this replica has declined a request, its
+		// sender retries within longestPause.
 		f.peers.forwarded.Await(ctx, 2*longestPause)
 	}
 	return err
 }
 
-// leave tells the others that this replica leaves. It doesn't wait. From now on
-// it takes no tenant, also before any table says so.
+// leave starts to announce that this replica is leaving, and does not wait for the announcement. The replica
+// accepts no tenant from now on, even before its member key has changed.
 func (f *Fleet[T]) leave() {
 	f.tenants.Leave(f.startLeaving)
 	task.Signal(f.reannounce)

@@ -7,8 +7,8 @@ import (
 	"example.com/tenure/internal/route"
 )
 
-// checkEmbedding warns of settings that a fleet on package embedded seems to expect from it.
-// ownTTL says whether the program has set Config.TTL. Call closed once, when the fleet closes.
+// checkEmbedding warns of settings that the program may wrongly expect its fleet to inherit from package
+// embedded. ownTTL says whether the program has set Config.TTL. Call closed once, when the fleet closes.
 func (c Config[T]) checkEmbedding(ownTTL bool) (closed func()) {
 	replica := route.EmbeddingOf(c.Cluster).Load()
 	if replica == nil || c.Open == nil {

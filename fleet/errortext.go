@@ -60,7 +60,7 @@ type errorIDs struct {
 
 func (e *errorIDs) get(kind, call string, err error) (id string, isNew bool) {
 	const reuseFor, flood, most = 10 * time.Second, 256, 1024
-	const longest = 4096 // bytes of an error
+	const longest = 4096 // An error's text is shortened to this many bytes.
 	text, root := kind+call+input.Shorten(err.Error(), longest), err
 	for errors.Unwrap(root) != nil {
 		root = errors.Unwrap(root)

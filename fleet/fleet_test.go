@@ -36,13 +36,13 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// A world is a service of many replicas in virtual time, with what must never
-// be: two replicas whose gates for one tenant are open at once.
+// A world is a service of many replicas in virtual time. It checks that two replicas never have open gates
+// for one tenant at the same time.
 type world struct {
 	*testing.T
 	store  *holdertest.Store
 	names  []string
-	change func(*fleet.Config[*book]) // of every replica's config
+	change func(*fleet.Config[*book]) // change is applied to every replica's Config.
 
 	mu       sync.Mutex
 	replicas map[string]*replica // by address, those that can be reached
@@ -52,7 +52,7 @@ type world struct {
 	served   int // requests
 	openTime time.Duration
 	hangs    bool              // some tenants are not closed in time
-	broken   map[string]string // tenant by the replica that can't open it; "" is all
+	broken   map[string]string // broken maps a tenant to the replica that cannot open it; "" means all.
 }
 
 // A replica is a process of the service.
@@ -84,8 +84,8 @@ type link struct {
 	mu   sync.Mutex
 	cut  context.Context
 	stop context.CancelFunc
-	lag  time.Duration // of each release and each event of a watch
-	slow time.Duration // each renewal
+	lag  time.Duration // lag delays each release and each event of a watch.
+	slow time.Duration // slow delays each renewal.
 }
 
 func newLink(store *holdertest.Store) *link {
@@ -94,8 +94,7 @@ func newLink(store *holdertest.Store) *link {
 	return l
 }
 
-// set says whether the cluster can be reached. What waits for an answer gets
-// none when the link is cut.
+// set says whether the cluster can be reached. Pending calls get no response when the link is cut.
 func (l *link) set(reachable bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -236,7 +235,7 @@ func (w *world) list(context.Context) ([]fleet.Tenant, error) {
 	return tenants, nil
 }
 
-// kill ends a replica as a crash does. What still runs of it reaches nobody.
+// kill simulates a crash. The replica's remaining goroutines are cut off from the other processes.
 func (r *replica) kill() {
 	r.link.set(false)
 	r.mu.Lock()
@@ -375,8 +374,7 @@ func (w *world) total() (total int) {
 	return total
 }
 
-// spread checks that so many replicas serve all tenants, none many more than
-// another.
+// spread checks that the given number of replicas serve all tenants, in nearly equal shares.
 func (w *world) spread(replicas int) {
 	w.Helper()
 	least, most := len(w.names), 0
@@ -399,7 +397,7 @@ func (w *world) end() {
 		closing.Go(func() { _ = r.Close() }) // the killed ones can't release anything
 	}
 	closing.Wait()
-	time.Sleep(time.Second) // the watches of a hundred rest for a moment after each change
+	time.Sleep(time.Second) // In a large fleet, the watches pause briefly after each change.
 }
 
 // Goal: a rolling restart. Requests go on at every replica that runs, none
@@ -410,7 +408,7 @@ func rollingRestart(t *testing.T) {
 	for _, c := range []struct {
 		replicas int
 		newFirst bool
-		moves    float64 // a tenant
+		moves    float64 // This is the number of moves per tenant.
 	}{{3, false, 1.7}, {*restarted, false, 1 + 2/float64(*restarted)}, {5, true, 1}} {
 		t.Run(fmt.Sprintf("%d replicas, the new first %t", c.replicas, c.newFirst), func(t *testing.T) {
 			if c.replicas > 5 {
@@ -421,7 +419,7 @@ func rollingRestart(t *testing.T) {
 	}
 }
 
-// restarted is how many replicas a large fleet has that is restarted: a hundred take a while.
+// restarted is the size of the large fleet in a rolling restart. Restarting 100 replicas is slow.
 var restarted = flag.Int("replicas", 10, "how many replicas are restarted one after the other; more than 5 need LONG_TESTS=1")
 
 func restartAll(t *testing.T, number int, newFirst bool, most float64) {
@@ -492,8 +490,8 @@ func restartAll(t *testing.T, number int, newFirst bool, most float64) {
 	})
 }
 
-// Goal: of a replica that dies only the tenants move, each to one that lives, a
-// moment after the TTL, and the planner is not needed for it.
+// Goal: when a replica dies, only its tenants move. Each reaches a live replica just after the TTL, without
+// the planner.
 func death(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		w := newWorld(t, 300)

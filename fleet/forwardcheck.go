@@ -26,7 +26,8 @@ type evidence struct {
 	// broken has the peers that were broken at the first check. A peer that fails only later
 	// may do so because of this replica.
 	broken map[string]bool
-	// doubted is when this replica last was not the only one that some peer reaches.
+	// doubted is the time of the first check, or of the last one at which Table.IsOnlyReached was false. Once
+	// that has been true for reportsSettle, the other replicas are considered at fault.
 	doubted time.Time
 }
 
@@ -118,7 +119,8 @@ func succeedWithAny(ctx context.Context, peers []*ElsewhereError, exchange func(
 	return err
 }
 
-// reach probes a peer. It excuses one that has no name yet, as when all pods start together.
+// reach probes a peer. It reports no error if the peer's DNS name does not exist yet, as when all pods start
+// together.
 func (f *Fleet[T]) reach(ctx context.Context, to *ElsewhereError) error {
 	err := f.probe(ctx, to, false)
 	if err == nil || isMissingName(err) {

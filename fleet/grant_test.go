@@ -77,7 +77,8 @@ func givenWhileItQueues(t *testing.T) {
 		released := w.store.Release(w.Context(), tenure.ReleaseRequest{Owner: lease.Owner(), Endings: []tenure.Ending{{
 			Key: lease.Key(), Epoch: lease.Epoch(), Successor: tenure.Successor{Owner: owner, RequestID: "given", TTL: holder.DefaultTTL},
 		}}})
-		if released[0].Err != nil { // it had expired, and the queue has had it: rarely
+		// In rare cases, the lease has already expired and gone to the queued replica.
+		if released[0].Err != nil {
 			if !errors.Is(released[0].Err, tenure.ErrLost) {
 				t.Error(released[0].Err)
 			}

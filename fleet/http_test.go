@@ -18,13 +18,13 @@ import (
 	"example.com/tenure/fleet"
 )
 
-// A roundTripper is a function that is one.
+// A roundTripper adapts a function to http.RoundTripper.
 type roundTripper func(*http.Request) (*http.Response, error)
 
 func (f roundTripper) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
 
-// Goal: a request that was passed on is not done twice when it needs another tenant, which is
-// elsewhere, and has done something before.
+// Goal: a forwarded request does not run twice if it has an effect and then needs a tenant of another
+// replica.
 func needsAnother(t *testing.T) {
 	inWorld(t, 2, 30, asIs, func(w *world, all []*replica) {
 		mine := make(map[string]string) // a tenant of each
@@ -45,8 +45,8 @@ func needsAnother(t *testing.T) {
 	})
 }
 
-// Goal: a request that was passed on is not done twice when its handler has it answered by
-// the handler of another tenant, which is elsewhere.
+// Goal: a forwarded request does not run twice if its handler delegates to the handler of a tenant on another
+// replica.
 func handsOver(t *testing.T) {
 	inWorld(t, 2, 30, asIs, func(w *world, all []*replica) {
 		mine := make(map[string]string) // a tenant of each
@@ -87,8 +87,7 @@ func unknownToTheGateway(t *testing.T) {
 	})
 }
 
-// Goal: an answer that its client reads slowly arrives whole, also when the replica that has
-// given it ends meanwhile.
+// Goal: a response that its client reads slowly arrives whole, even if the owner exits meanwhile.
 func slowReader(t *testing.T) {
 	inWorld(t, 2, 10, func(w *world) {
 		w.change = func(c *fleet.Config[*book]) {
@@ -124,8 +123,8 @@ func (b slowBody) Read(data []byte) (int, error) {
 	return b.Reader.Read(data[:1])
 }
 
-// Goal: a request whose body was read on its way to a replica that has nothing to
-// do with its tenant any more is served here with all of it.
+// Goal: a request whose body was read while it was forwarded to a former owner runs locally with its whole
+// body.
 func bodyIsWhole(t *testing.T) {
 	inWorld(t, 2, 10, func(w *world) {
 		w.change = func(c *fleet.Config[*book]) {
@@ -134,7 +133,7 @@ func bodyIsWhole(t *testing.T) {
 				if err != nil || string(body) != "hello" {
 					t.Errorf("passed on were %q and %v", body, err)
 				}
-				// A transport does so whose connection was gone before it had sent anything.
+				// A transport behaves like this if its connection closed before it had sent anything.
 				again, err := r.GetBody()
 				if err != nil {
 					return nil, err
@@ -164,7 +163,7 @@ func bodyIsWhole(t *testing.T) {
 	})
 }
 
-// Goal: of files that come with a form nothing is left on the disk, as with any handler.
+// Goal: the temporary files of a multipart form are removed, as with any handler.
 func uploadsAreRemoved(t *testing.T) {
 	t.Setenv("TMPDIR", t.TempDir())
 	inWorld(t, 1, 1, asIs, func(w *world, all []*replica) {
@@ -201,8 +200,7 @@ func uploadsAreRemoved(t *testing.T) {
 	})
 }
 
-// Goal: a request is passed on as it came, also where the handler is behind one
-// that takes a part of the path away.
+// Goal: a request is forwarded with its original path, even if middleware has stripped a prefix.
 func pathIsWhole(t *testing.T) {
 	inWorld(t, 2, 10, asIs, func(w *world, all []*replica) {
 		to := all[0]
@@ -226,8 +224,8 @@ func (r *replica) serveAny(w http.ResponseWriter, req *http.Request, _ *book) er
 	return err
 }
 
-// Goal: a request that failed is answered with nothing of what its handler said, and
-// with all that handlers around it did.
+// Goal: the response to a failed request has nothing that its handler set, and everything that middleware
+// set.
 func headersAround(t *testing.T) {
 	inWorld(t, 1, 10, asIs, func(w *world, all []*replica) {
 		handler := all[0].Handle(func(*http.Request) string { return w.names[0] }, func(w http.ResponseWriter, _ *http.Request, _ *book) error {
@@ -243,8 +241,8 @@ func headersAround(t *testing.T) {
 	})
 }
 
-// Goal: what handlers around this one say is there once, also if the same ones are
-// around the owner's: browsers refuse an origin that is allowed twice.
+// Goal: a header from middleware appears once, even if the owner runs the same middleware. Browsers refuse an
+// origin that is allowed twice.
 func headersOnce(t *testing.T) {
 	inWorld(t, 2, 10, asIs, func(w *world, all []*replica) {
 		for _, r := range all {
@@ -264,8 +262,8 @@ func headersOnce(t *testing.T) {
 	})
 }
 
-// Goal: a client that waits for an answer before it sends the rest gets one, also where
-// the first replica that was asked had nothing to do with the tenant any more.
+// Goal: a client that waits for a response before it sends the rest of its body gets that response, even if
+// the request first went to a former owner.
 func answerBeforeTheRest(t *testing.T) {
 	inWorld(t, 2, 10, func(w *world) {
 		first := true
@@ -307,7 +305,7 @@ func answerBeforeTheRest(t *testing.T) {
 	})
 }
 
-// dial connects to a replica, as by TCP: http's own server answers there.
+// dial connects to a replica through a real http.Server.
 func (w *world) dial(_ context.Context, _, addr string) (net.Conn, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -323,7 +321,7 @@ func (w *world) dial(_ context.Context, _, addr string) (net.Conn, error) {
 	return client, nil
 }
 
-// An accepted is a listener of the connections in it.
+// An accepted is a listener that returns the connections which it holds.
 type accepted chan net.Conn
 
 func (l accepted) Accept() (net.Conn, error) {
@@ -336,8 +334,8 @@ func (l accepted) Accept() (net.Conn, error) {
 func (accepted) Close() error   { return nil }
 func (accepted) Addr() net.Addr { return nil }
 
-// Goal: a request whose connection breaks once it was done is not done again, and nobody says that
-// nothing was done: neither if it has a key, nor if its owner can't be reached any more.
+// Goal: a request whose connection breaks after it has run is neither repeated nor reported as not applied,
+// even if it has an idempotency key or its owner has become unreachable.
 func doneOnce(t *testing.T) {
 	for method, dies := range map[string]bool{"POST": false, "GET": true} {
 		inWorld(t, 2, 1, func(w *world) {
@@ -382,8 +380,8 @@ func (r recycled) SetReadDeadline(time.Time) error {
 	return nil
 }
 
-// Goal: who still reads a request's body when its handler has returned, as http's transport may, harms
-// no other request: over HTTP/2 the process would end.
+// Goal: a goroutine that reads a body after the handler has returned, as http.Transport may, harms no other
+// request. Over HTTP/2, using the finished response would crash the process.
 func bodyOutlivesTheHandler(t *testing.T) {
 	inWorld(t, 1, 1, asIs, func(w *world, all []*replica) {
 		var body io.Reader

@@ -92,7 +92,7 @@ func likelyCause(addr string, err error) string {
 	return cause
 }
 
-// noteLink makes repeated failures of a check a problem of the fleet, until that check succeeds.
+// noteLink lists repeated failures of a check as a problem in the status, until that check succeeds.
 func (f *Fleet[T]) noteLink(check string, err error) {
 	if err == nil {
 		f.monitor.failures.Resolve(load.Link, "", check)

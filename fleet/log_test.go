@@ -59,8 +59,7 @@ func (l *slowLog) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// What a replica says while it closes is written when Close returns: the process may
-// end then.
+// Close flushes the log before it returns, because the process may then exit.
 func TestCloseFlushesTheLog(t *testing.T) {
 	log := &slowLog{}
 	inWorld(t, 1, 30, func(w *world) {

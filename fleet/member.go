@@ -13,13 +13,14 @@ import (
 	"example.com/tenure/internal/route"
 )
 
-// announce holds the key that says this replica runs, for as long as it does,
-// and spells it anew when the replica begins to leave. It tells announced once,
-// when the others can see it and it has seen them, or why that will never be.
+// announce holds this replica's member key until the fleet is closed. The key's name describes the replica,
+// so announce acquires a new key whenever that description changes. It sends nil to announced once the key is
+// held and the table is loaded, or an error if the key can never be acquired.
 func (f *Fleet[T]) announce(announced chan<- error) {
 	options := task.Sign
 	if f.cfg.Tenants.demand != nil {
-		options = local.DemandOptions | permit.Exempt // fails unless the cluster is finalized
+		// With these options, the acquire fails unless the cluster is finalized.
+		options = local.DemandOptions | permit.Exempt
 	}
 	if route.PermitsOf(f.cfg.Cluster) != nil {
 		f.setAttr(state.AttrPermits, "1")
@@ -41,7 +42,7 @@ func (f *Fleet[T]) announce(announced chan<- error) {
 		f.awaitTable(announced)
 		if before != nil {
 			ctx, cancel := f.work.Finishing()
-			_ = before.Release(ctx) // otherwise it expires
+			_ = before.Release(ctx) // If the release fails, the old key expires.
 			cancel()
 		}
 		for f.life.Err() == nil && lease.Err() == nil && lease.Key() == f.memberKey() {
@@ -55,7 +56,7 @@ func (f *Fleet[T]) announce(announced chan<- error) {
 	}
 }
 
-// awaitTable tells once that the table is there.
+// awaitTable sends nil to announced once the table is loaded.
 func (f *Fleet[T]) awaitTable(announced chan<- error) {
 	select {
 	case <-f.ready:
@@ -64,7 +65,7 @@ func (f *Fleet[T]) awaitTable(announced chan<- error) {
 	}
 }
 
-// tell says something once.
+// tell sends err without blocking, because Join waits only for the first result.
 func tell(listener chan<- error, err error) {
 	select {
 	case listener <- err:

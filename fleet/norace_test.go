@@ -2,5 +2,5 @@
 
 package fleet_test
 
-// underRace says whether the race detector looks on.
+// underRace says whether the race detector is enabled.
 const underRace = false

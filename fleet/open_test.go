@@ -15,8 +15,8 @@ import (
 	"example.com/tenure/internal/longtest"
 )
 
-// Goal: while a replica warms up for a tenant, requests that come to it are passed on
-// to the owner, who serves it still.
+// Goal: while a replica warms up for a tenant, requests that come to it are forwarded to the owner, which
+// still serves the tenant.
 func servedWhileWarmingUp(t *testing.T) {
 	inWorld(t, 2, 10, func(w *world) {
 		w.change = func(c *fleet.Config[*book]) {
@@ -40,9 +40,8 @@ func servedWhileWarmingUp(t *testing.T) {
 	})
 }
 
-// Goal: tenants whose Open hangs at one replica are served by another one soon after the
-// OpenTimeout, also where Open doesn't mind its context, and are not moved back to hang
-// again. What Open returns after all is closed.
+// Goal: tenants whose Open hangs at one replica are served by another one soon after the OpenTimeout, even if
+// Open ignores its context, and are not moved back to hang again. A tenant that Open returns late is closed.
 func hungOpen(t *testing.T) {
 	skipIfShort(t)
 	for _, minds := range []bool{true, false} {
@@ -89,8 +88,8 @@ func hungOpen(t *testing.T) {
 	}
 }
 
-// Goal: what Open began under its context is begun anew where a lease that had run into its
-// fence is resumed, before it meets a request.
+// Goal: if a lease resumes after its fence, the work that Open started with its context is restarted before
+// the tenant gets a request.
 func resumedIsOpenedAnew(t *testing.T) {
 	var contexts sync.Map
 	inWorld(t, 1, 3, func(w *world) {
@@ -129,8 +128,7 @@ func resumedIsOpenedAnew(t *testing.T) {
 	})
 }
 
-// Goal: tenants that wait to be opened, where many are, are not opened any more once their
-// replica leaves, or has lost them.
+// Goal: tenants in the queue for Open are not opened once their replica leaves or has lost them.
 func openedInVain(t *testing.T) {
 	skipIfShort(t)
 	var leaves atomic.Bool
@@ -160,8 +158,7 @@ func openedInVain(t *testing.T) {
 	})
 }
 
-// Goal: a Warm that hangs keeps its replica from the tenant, and no other one. It is not
-// called again beside itself.
+// Goal: a hung Warm keeps only its own replica from the tenant, and no second call overlaps with it.
 func hungWarm(t *testing.T) {
 	var hang chan struct{}
 	var calls sync.Map
@@ -237,7 +234,7 @@ func hungList(t *testing.T) {
 					<-ctx.Done()
 					return nil, ctx.Err()
 				}
-				<-hang // whatever becomes of the context
+				<-hang // The call ignores its context.
 				return nil, nil
 			})
 		}
@@ -254,8 +251,8 @@ func hungList(t *testing.T) {
 	})
 }
 
-// Goal: where one replica can never open a tenant, and the other one could not for a while,
-// that one tries it soon.
+// Goal: if one replica can never open a tenant and the other has failed only for a while, the latter soon
+// tries again.
 func bothAreBarred(t *testing.T) {
 	var ill, broken atomic.Bool
 	inWorld(t, 2, 10, func(w *world) {
@@ -287,8 +284,7 @@ func bothAreBarred(t *testing.T) {
 	})
 }
 
-// Goal: a tenant that only one replica is left for is tried there soon, however long that
-// one has been barred while there were others.
+// Goal: the last replica that is left for a tenant soon tries to open it, however long its bar was.
 func lastOneIsBarred(t *testing.T) {
 	var ill atomic.Bool
 	inWorld(t, 2, 10, func(w *world) {
@@ -352,8 +348,8 @@ func backInAnOutage(t *testing.T) {
 	})
 }
 
-// Goal: tenants whose Open hangs, be they many, keep the others of their replica away for a
-// moment only: a part of the service's databases may be down.
+// Goal: even many tenants whose Open hangs delay their replica's other tenants only briefly. That happens
+// when some of the service's databases are down.
 func manyHang(t *testing.T) {
 	var ill atomic.Bool
 	inWorld(t, 3, 600, func(w *world) {
@@ -538,8 +534,8 @@ func manyAreRetired(t *testing.T) {
 	})
 }
 
-// Goal: a Warm that goes on though its context has ended is not called again beside itself,
-// also where the tenant is to come here again.
+// Goal: no second Warm overlaps with one that ignores its cancellation, even if the tenant is to move to that
+// replica again.
 func warmGoesOn(t *testing.T) {
 	var hang chan struct{}
 	var calls sync.Map

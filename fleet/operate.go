@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	// maxReplies limits the keys that a replica holds for operators' questions.
+	// maxReplies limits the keys that a replica holds to reply to operators' orders.
 	maxReplies = 16
 	// shownRequests is how many of a tenant's running requests a reply lists.
 	shownRequests = 3
@@ -93,7 +93,8 @@ func (m *monitor[T]) followDeletions(orders []keys.Instruction) map[string]strin
 }
 
 func (m *monitor[T]) deleteFor(ctx context.Context, order keys.Instruction) *load.Reply {
-	// A replica that was cut off may not have seen that the operator has asked another one.
+	// A replica that was cut off may not have seen that the operator has since sent the order to another
+	// replica.
 	pending := func(t *state.Table) bool { return slices.Contains(t.Orders(), order) }
 	err := m.f.tenants.Delete(ctx, &local.Query{Tenant: order.Tenant, Valid: pending})
 	reply := &load.Reply{Order: order.ID, Unsupported: errors.Is(err, errors.ErrUnsupported)}
@@ -120,7 +121,8 @@ func (m *monitor[T]) reply(order string, info local.Info) *load.Reply {
 	}
 	if last, ok := m.failures.Last(info.Tenant); ok {
 		reply.Error = &last
-	} else if info.LastError != nil && !errors.Is(info.LastError, errReopenOrdered) { // of Warm or Close
+	} else if info.LastError != nil && !errors.Is(info.LastError, errReopenOrdered) {
+		// This error comes from Warm or Close.
 		reply.Error = &load.Problem{Kind: "move", Since: time.Now().Unix(), Cause: load.Cause(info.LastError)}
 	}
 	return reply

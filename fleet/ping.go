@@ -15,17 +15,17 @@ import (
 )
 
 const (
-	// pingEvery is the longest pause between two calls of Config.Ping. Replicas keep their own phases,
-	// so that one of them soon has a recent call with which to vouch for the store.
+	// pingEvery is the longest pause between two calls of Config.Ping. The replicas' calls are not
+	// synchronized, so that one replica can soon confirm that the store works when another has lost it.
 	pingEvery = 2 * time.Second
-	// lostAfter limits a call. A replica has lost its store once none has succeeded for that long.
+	// lostAfter limits a call of Ping. A replica has lost its store once no call has succeeded for that long.
 	lostAfter = 5 * time.Second
 	// confirmAfter is how long another replica's loss must last before a successful call
 	// shows that the store itself is not at fault.
 	confirmAfter = time.Second
 	// recoveryTime is how long the replicas may take to notice the end of a shared outage.
 	recoveryTime = 15 * time.Second
-	// reviewEvery is how often a replica evaluates its calls.
+	// reviewEvery is how often a replica evaluates the results of Ping.
 	reviewEvery = 500 * time.Millisecond
 )
 
@@ -34,8 +34,8 @@ type pings struct {
 	mu         sync.Mutex
 	succeeded  time.Time // when the last successful call began
 	unanswered time.Time // when the first call after that began, or zero
-	err        error     // of the last call
-	slow       bool      // that call has found a slow disk
+	err        error     // err is the result of the last call.
+	slow       bool      // The last call has found a slow disk.
 }
 
 // pingStore calls Config.Ping until the fleet is closed. Calls never overlap.
@@ -63,7 +63,7 @@ func (f *Fleet[T]) pingStore(p *pings) {
 	}
 }
 
-// noteDisk makes a failed disk a problem of the fleet. Config.Check reports those of the store.
+// noteDisk lists a failed disk as a problem in the status. Config.Check reports the failures of the store.
 func (f *Fleet[T]) noteDisk(err error) {
 	if errors.Is(err, disk.ErrFailed) {
 		f.monitor.failures.Add(load.Failure{Kind: load.Store, Err: err})
@@ -72,14 +72,14 @@ func (f *Fleet[T]) noteDisk(err error) {
 	}
 }
 
-// watchStore announces that this replica has lost its store, or that it still reaches the
-// store which another replica has lost. The table moves tenants only if it sees both.
+// watchStore announces that this replica has lost its store, or that it still reaches the store which another
+// replica has lost. Tenants move only if both announcements exist.
 func (f *Fleet[T]) watchStore() {
 	p := new(pings)
 	f.work.Go(func() { f.pingStore(p) })
 	var announced string
-	var lastTrouble time.Time // of this replica's calls
-	var lastCalm time.Time    // when no replica had lost the store
+	var lastTrouble time.Time // This is when this replica's calls of Ping were last failing or slow.
+	var lastCalm time.Time    // This is the last time at which no replica had lost the store.
 	for ; f.life.Err() == nil; task.Rest(f.life, reviewEvery) {
 		var anyLost, vacates bool
 		f.tenants.WithTable(func(t *state.Table) {
@@ -98,7 +98,9 @@ func (f *Fleet[T]) watchStore() {
 		case silence >= lostAfter:
 			verdict = state.StoreLost
 			lastTrouble = now
-		case silence >= lostAfter/2 || p.slow: // another replica may have counted more of the same outage
+		case silence >= lostAfter/2 || p.slow:
+			// This replica must not confirm that the store works, because another replica may only have
+			// noticed the same outage earlier.
 			lastTrouble = now
 		case p.succeeded.Sub(lastCalm) > confirmAfter && now.Sub(lastTrouble) > recoveryTime:
 			verdict = state.StoreReached

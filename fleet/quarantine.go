@@ -16,7 +16,9 @@ func Unquarantine(ctx context.Context, c Cluster, fleet, tenant string) error {
 	if err := validateName("name", fleet, 64); err != nil {
 		return err
 	}
-	t := state.NewTable(fleet) // without members, so that every trial counts
+	// A trial key records a call that may crash its replica. This table has no members, so the trials of
+	// running replicas count as crashes too.
+	t := state.NewTable(fleet)
 	if err := keyspace.Each(ctx, c, t.Prefix(keys.Trial), func(v tenure.View) { t.Put(v.Record, time.Time{}) }); err != nil {
 		return err
 	}

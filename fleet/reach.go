@@ -14,7 +14,7 @@ import (
 const (
 	// firstProbe gives replicas that start together time to start their servers.
 	firstProbe = 15 * time.Second
-	// probeEvery is the pause between rounds of probes, and probeAgain that after a failure.
+	// probeEvery is the pause between rounds of probes, and probeAgain is the pause after a failure.
 	probeEvery   = 5 * time.Second
 	probeAgain   = time.Second
 	probeTimeout = 3 * time.Second
@@ -39,8 +39,8 @@ func (f *Fleet[T]) reportable(owner string, o outage) bool {
 	return o.probes >= probeFailures && (empty || time.Since(o.began) >= min(f.cfg.TTL, maxCrashWait))
 }
 
-// watchReach probes some peers and reports those that it cannot reach. A replica
-// can renew its leases while its port is dead. The table weighs the reports.
+// watchReach probes some peers and reports those that it cannot reach. A replica can renew its leases while
+// its port is dead. state.Table decides from all replicas' reports whether a peer counts as unreachable.
 func (f *Fleet[T]) watchReach() {
 	var signs task.Signs
 	var failures map[string]outage // by owner
@@ -97,12 +97,14 @@ func (f *Fleet[T]) watchReach() {
 
 // An isolation is a run of rounds in which no target was reachable.
 type isolation struct {
-	rounds    int
-	announced time.Time // the latest round of a run that the member key shows, or zero
+	rounds int
+	// announced is the time of the last failed round while the member key shows the isolation. Otherwise it
+	// is zero.
+	announced time.Time
 }
 
-// noteIsolation makes a lasting isolation known to the operator and to new replicas. The member
-// key shows it a little longer, so that the replica whose arrival has ended it still sees it.
+// noteIsolation makes a lasting isolation known to the operator and to new replicas. The member key keeps
+// showing the isolation a little after its end, for the new replica whose arrival has ended it.
 func (f *Fleet[T]) noteIsolation(i *isolation, targets []*ElsewhereError, errs []error) {
 	if len(errs) == 0 || slices.Contains(errs, nil) {
 		i.rounds = 0

@@ -12,12 +12,13 @@ import (
 	"example.com/tenure/internal/fleet/task"
 )
 
-// follow keeps the table, by a watch, for as long as the fleet lives.
+// follow keeps the table, which is this replica's copy of the fleet's keys, up to date until the fleet is
+// closed.
 func (f *Fleet[T]) follow() {
 	for f.life.Err() == nil {
 		err := f.watch()
 		if errors.Is(err, tenure.ErrStopped) {
-			return // nothing is owned for much longer either
+			return // The node or client has stopped, so this replica's leases will soon expire too.
 		}
 		if err != nil && f.life.Err() == nil {
 			f.cfg.Logger.Debug("watch failed; listing the fleet's keys again", "error", err)
@@ -26,7 +27,8 @@ func (f *Fleet[T]) follow() {
 	}
 }
 
-// watch lists the fleet's keys and takes in their changes, until it misses some.
+// watch lists the fleet's keys, and then applies their changes to the table. It returns nil if it has missed
+// events, so that the caller lists the keys again.
 func (f *Fleet[T]) watch() error {
 	prefix := f.cfg.Name + "/"
 	w, err := f.cfg.Cluster.Watch(tenure.WatchOptions{Prefix: prefix, Expiry: state.Keys(f.cfg.Name).Members()})
@@ -55,7 +57,7 @@ func (f *Fleet[T]) watch() error {
 			f.monitor.noteOrders(f.tenants.Observe(changes))
 			f.planner.Wake()
 			changes = changes[:0]
-			runtime.Gosched() // renewals go first, however many changes there are
+			runtime.Gosched() // A flood of changes must not starve the lease renewals.
 		}
 	}
 }
@@ -66,7 +68,7 @@ func (f *Fleet[T]) setWatching(w tenure.Watch) {
 	f.watching = w
 }
 
-// list makes the table anew.
+// list rebuilds the table from the cluster's keys.
 func (f *Fleet[T]) list(prefix string) error {
 	table, now := state.NewTable(f.cfg.Name), time.Now()
 	if f.cfg.Tenants.demand != nil {
@@ -88,7 +90,7 @@ func (f *Fleet[T]) list(prefix string) error {
 	default:
 		close(f.ready)
 	}
-	f.planner.Wake() // it may have begun with the table of before
+	f.planner.Wake() // The planner may have started its round with the previous table.
 	return nil
 }
 
@@ -99,7 +101,7 @@ func (f *Fleet[T]) prune() {
 	}
 }
 
-// read returns a value that get computes from the table, while that does not change.
+// read calls get with the table locked, and returns its result.
 func read[T, V any](f *Fleet[T], get func(*state.Table) V) (v V) {
 	f.tenants.WithTable(func(t *state.Table) { v = get(t) })
 	return v

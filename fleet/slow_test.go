@@ -84,7 +84,7 @@ func slowClose(t *testing.T) {
 	})
 }
 
-// Goal: a tenant that is being opened anew when its replica leaves is not forgotten.
+// Goal: a tenant that is being reopened when its replica leaves is not forgotten.
 func leavesWhileItOpensAnew(t *testing.T) {
 	for _, drains := range []bool{false, true} {
 		for after := range 12 { // the moment matters
@@ -145,8 +145,8 @@ func deathOnASlowCluster(t *testing.T) {
 	}
 }
 
-// Goal: who joins just after another replica has ended takes its part of the tenants, also
-// while more replicas come.
+// Goal: a replica that joins just after another replica has exited takes its part of the tenants, even while
+// more replicas join.
 func replaced(t *testing.T) {
 	for _, after := range []time.Duration{0, 5 * time.Millisecond, 40 * time.Millisecond} {
 		inWorld(t, 3, 30, asIs, func(w *world, all []*replica) {
@@ -177,8 +177,8 @@ func leavesAfterItLostAll(t *testing.T) {
 	})
 }
 
-// Goal: a request waits for longer than others may hold its tenant up that is to go: none
-// fails because of a stream.
+// Goal: a request waits for longer than other requests may delay its tenant's move, so no request fails
+// because of a stream.
 func besideAStream(t *testing.T) {
 	inWorld(t, 2, 10, asIs, func(w *world, all []*replica) {
 		from, entered := w.owner(all, w.names[0]), make(chan struct{})
@@ -260,7 +260,7 @@ func planWithoutAList(t *testing.T) {
 	})
 }
 
-// Goal: a replica that can't read the list doesn't keep those from planning that can.
+// Goal: a replica that cannot read the list does not keep the other replicas from planning.
 func plannerCantList(t *testing.T) {
 	longtest.Require(t)
 	for _, hangs := range []bool{false, true} {
@@ -334,7 +334,7 @@ func leavesThoughNoneIsWarm(t *testing.T) {
 	})
 }
 
-// Goal: tenants of any weight are spread, also of the largest that there is.
+// Goal: tenants of any weight are spread, even of the maximum weight.
 func heavyTenants(t *testing.T) {
 	inWorld(t, 2, 12, func(w *world) {
 		w.change = func(c *fleet.Config[*book]) {
@@ -354,7 +354,7 @@ func heavyTenants(t *testing.T) {
 	})
 }
 
-// Goal: one list that lacks a tenant changes nothing, however heavy that is.
+// Goal: one list that lacks a tenant changes nothing, however heavy that tenant is.
 func heavyIsMissing(t *testing.T) {
 	skipIfShort(t)
 	var lacks atomic.Bool

@@ -17,7 +17,7 @@ import (
 	"example.com/tenure/holder"
 )
 
-// talk serves a connection that a request has become, until the request's context ends.
+// talk serves a hijacked connection until the request's context is cancelled.
 func talk(w http.ResponseWriter, r *http.Request, at string) error {
 	conn, rw, err := http.NewResponseController(w).Hijack()
 	if err != nil {

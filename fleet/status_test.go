@@ -15,8 +15,8 @@ import (
 	"example.com/tenure/internal/longtest"
 )
 
-// Goal: a new tenant that no replica may have is seen by all, also after another one has
-// begun to plan, and who asks for it is told to come again; until no list has it any more.
+// Goal: all replicas see a new tenant that none of them may own, even after the planner has changed. Its
+// requests get a retryable error until it is no longer listed.
 func nobodyCanHaveIt(t *testing.T) {
 	inWorld(t, 3, 10, asIs, func(w *world, all []*replica) {
 		for _, r := range all {
@@ -62,7 +62,7 @@ func nobodyCanHaveIt(t *testing.T) {
 	})
 }
 
-// Goal: since when nobody serves a tenant is known also where it is so for many.
+// Goal: the status shows since when a tenant has been unserved, even if many tenants are.
 func manyAreUnserved(t *testing.T) {
 	longtest.Require(t)
 	inWorld(t, 2, 1500, func(w *world) {
@@ -79,8 +79,8 @@ func manyAreUnserved(t *testing.T) {
 	})
 }
 
-// Goal: since when nobody serves the tenants is known also when nobody is left who could say
-// so, whether the last replica has died or left, and to the replica that comes next.
+// Goal: the status shows since when tenants have been unserved even after the last replica has died or left.
+// The next replica to join sees that time too.
 func nobodyIsLeft(t *testing.T) {
 	skipIfShort(t)
 	for how, end := range map[string]func(*replica){"died": (*replica).kill, "left": (*replica).leave} {
@@ -104,8 +104,8 @@ func nobodyIsLeft(t *testing.T) {
 	}
 }
 
-// Goal: whoever looks while a tenant moves learns from where, to where and why; and the log of
-// the replica that plans has a line for all that are to move at once.
+// Goal: the status shows the source, the target and the reason of a move. The planner logs one line for the
+// moves that it plans together.
 func whyItMoves(t *testing.T) {
 	var log logBuffer
 	inWorld(t, 2, 20, func(w *world) {

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// inWorld runs a test in virtual time, with so many replicas and tenants.
+// inWorld runs a test in virtual time, with the given numbers of replicas and tenants.
 func inWorld(t *testing.T, replicas, tenants int, change func(*world), test func(w *world, all []*replica)) {
 	t.Helper()
 	virtual(t, func(t *testing.T) {
@@ -24,8 +24,7 @@ func inWorld(t *testing.T, replicas, tenants int, change func(*world), test func
 
 func asIs(*world) {}
 
-// TestStories are what happens to small fleets. The harness plants defects in
-// this package that they have to notice: jepsen-lite/mutants.
+// TestStories runs scenarios on small fleets. They must detect this package's mutants in jepsen-lite/mutants.
 func TestStories(t *testing.T) {
 	for name, story := range map[string]func(*testing.T){
 		"new fleet":                    newFleet,

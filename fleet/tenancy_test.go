@@ -18,7 +18,7 @@ import (
 	"example.com/tenure/holder"
 )
 
-// owner returns who serves a tenant.
+// owner returns the replica that serves a tenant.
 func (w *world) owner(all []*replica, tenant string) *replica {
 	w.Helper()
 	for _, r := range all {
@@ -66,12 +66,15 @@ func brokenTenants(t *testing.T) {
 		if s, err := fleet.ReadStatus(w.Context(), w.store, "books"); err != nil || len(s.Unserved) != 1 || time.Since(s.Unserved[0].Since) < 20*time.Second {
 			t.Errorf("who looks at the leases sees that nobody serves %+v, %v: it was so from the beginning", s.Unserved, err)
 		}
-		all[1].leave() // and those that can't open some of its tenants get their part of the others
+		// Replicas that cannot open some of this replica's tenants still get their share of the other
+		// tenants.
+		all[1].leave()
 		time.Sleep(5 * time.Second)
 		if loads := w.loads(); loads["r1"] < 40 || loads["r3"] < 40 {
 			t.Errorf("after r2 has left the others are served by %v", loads)
 		}
-		time.Sleep(10 * time.Minute) // what nobody can open, a database that is away, is tried all the time
+		// A tenant that no replica can open, as when its database is down, keeps being retried.
+		time.Sleep(10 * time.Minute)
 		w.mu.Lock()
 		w.broken = nil
 		w.mu.Unlock()
@@ -84,9 +87,8 @@ func brokenTenants(t *testing.T) {
 	})
 }
 
-// Goal: no replica takes a new tenant for one that doesn't exist, once another
-// one has heard that it is served; also not the one that plans, nor one that
-// serves it before the watch has told of it.
+// Goal: once one replica has seen that a new tenant is served, no replica reports it as unknown. That
+// includes the planner, and an owner whose watch has not yet reported the tenant.
 func ownerIsBehind(t *testing.T) {
 	skipIfShort(t)
 	inWorld(t, 2, 10, func(w *world) {
@@ -138,7 +140,7 @@ func tenantsComeAndGo(t *testing.T) {
 		}{
 			{append(slices.Clone(full), "new-1", "new-2"), 70 * time.Second, 32},
 			{nil, 5 * time.Minute, 32},
-			{make([]string, 32), 5 * time.Minute, 32}, // as of a column that has another name now
+			{make([]string, 32), 5 * time.Minute, 32}, // The names are empty, as after a column was renamed.
 			{full, 30 * time.Second, 32},
 			{full, 70 * time.Second, 30},
 			{append(slices.Clone(full), "new-1"), 70 * time.Second, 31},
@@ -169,9 +171,9 @@ func tenantsOnDemand(t *testing.T) {
 	})
 }
 
-// Goal: a request that a request makes to its own tenant is let in while the
-// tenant has to go; others wait and are passed on; and a request that never ends
-// is cancelled before the deadline of the drain, so that the tenant moves.
+// Goal: during a move, a request's nested call to its own tenant is admitted, while other requests wait and
+// are forwarded. A request that never ends is cancelled before the drain's deadline, so that the tenant
+// moves.
 func moveWaitsForRequests(t *testing.T) {
 	inWorld(t, 2, 10, asIs, func(w *world, all []*replica) {
 		tenant := w.names[0]
@@ -239,8 +241,8 @@ func hangingTenantGoesAlone(t *testing.T) {
 	})
 }
 
-// Goal: the answer of a request whose lease ended meanwhile does not leave, a
-// stream is cut off, and both are told to ask again.
+// Goal: if the lease ends during a request, a buffered response is withheld and a stream is aborted, so that
+// both clients retry.
 func answerNeedsTheLease(t *testing.T) {
 	inWorld(t, 2, 10, asIs, func(w *world, all []*replica) {
 		r := w.owner(all, w.names[0])
@@ -270,13 +272,13 @@ func answerNeedsTheLease(t *testing.T) {
 				t.Errorf("streams %t: aborted %t, %d %q", streams, aborted, recorder.Code, got)
 			}
 			time.Sleep(5 * time.Second)
-			r = w.owner(all, w.names[0]) // the same one opens it anew, unless its lease has expired
+			r = w.owner(all, w.names[0]) // The same replica reopens the tenant, unless its lease has expired.
 		}
 	})
 }
 
-// Goal: a tenant whose owner was cut off until its fence, and just not for longer, is
-// served again soon, whoever had begun to wait for it.
+// Goal: a tenant whose owner was cut off just until its fence is soon served again, whichever replica has
+// queued for it.
 func backAtTheFence(t *testing.T) {
 	skipIfShort(t)
 	for range 50 {
@@ -297,7 +299,7 @@ func backAtTheFence(t *testing.T) {
 	}
 }
 
-// Goal: what a request finds broken is closed and opened anew.
+// Goal: a tenant that a request reports as broken is closed and reopened.
 func brokenIsOpenedAnew(t *testing.T) {
 	inWorld(t, 2, 10, asIs, func(w *world, all []*replica) {
 		r, before := w.owner(all, w.names[0]), w.count()
@@ -312,8 +314,8 @@ func brokenIsOpenedAnew(t *testing.T) {
 	})
 }
 
-// Goal: what a request finds broken while it is on its way to another replica is served no
-// more, also if that one gives up.
+// Goal: a tenant's state that a request reports as broken during a move is not served again, even if the
+// target of the move gives up.
 func brokenWhileItMoves(t *testing.T) {
 	inWorld(t, 2, 1, asIs, func(w *world, all []*replica) {
 		from := w.owner(all, w.names[0])
@@ -338,8 +340,7 @@ func brokenWhileItMoves(t *testing.T) {
 	})
 }
 
-// Goal: two that leave at once are empty in a moment, and few of their tenants
-// move twice.
+// Goal: two replicas that leave concurrently are empty in a moment, and few of their tenants move twice.
 func twoLeave(t *testing.T) {
 	inWorld(t, 4, 100, asIs, func(w *world, all []*replica) {
 		before, start := w.count(), time.Now()
@@ -390,8 +391,8 @@ func servicePanics(t *testing.T) {
 	})
 }
 
-// Goal: a name that can't be a tenant's is answered at once, and none in a list
-// keeps the others from being served.
+// Goal: a request with an invalid tenant name is refused immediately, and such a name in a list does not keep
+// the other tenants from being served.
 func oddNames(t *testing.T) {
 	long := strings.Repeat("n", 400)
 	odd := []string{"", "\xff", "a\nb", long}
@@ -450,7 +451,7 @@ func twoAskedAtOnce(t *testing.T) {
 	})
 }
 
-// breakTenant has a tenant closed that nobody is to take over.
+// breakTenant makes a tenant close without a move to another replica.
 func (r *replica) breakTenant(tenant string) {
 	r.Helper()
 	err := r.Do(r.Context(), tenant, func(context.Context, *book) error { return fleet.ErrBroken })
@@ -503,8 +504,8 @@ func hungCloseWithoutHeir(t *testing.T) {
 	})
 }
 
-// Goal: a replica that leaves gets no tenant any more: not from a planner that has
-// not heard of it, nor one that is new.
+// Goal: a leaving replica gets no more tenants: neither new ones, nor any from a planner that has not yet
+// seen it leave.
 func whoLeavesGetsNothing(t *testing.T) {
 	inWorld(t, 3, 60, func(w *world) { w.change = func(c *fleet.Config[*book]) { c.Tenants = fleet.Tenants{} } }, func(w *world, all []*replica) {
 		for i, name := range w.names {

@@ -15,7 +15,7 @@ import (
 // A Tenant is an entry in a fleet's list of tenants.
 type Tenant struct {
 	Name   string
-	Weight int // compared with other tenants; 0 is 1
+	Weight int // Weight is the tenant's load relative to other tenants. 0 means 1.
 }
 
 // Tenants defines which tenants a fleet has. A tenant that is no longer listed is closed,
@@ -71,7 +71,7 @@ func (t Tenants) filter() func(string, bool) bool {
 	return t.mayHave
 }
 
-// mayHave reports whether a tenant that is not placed may be listed all the same.
+// mayHave reports whether the list may contain a tenant that the planner has not placed.
 func (t Tenants) mayHave(name string, listPlaced bool) bool {
 	if t.fixed == nil {
 		return !listPlaced
