@@ -24,7 +24,10 @@ import (
 	"example.com/tenure/service"
 )
 
-// This file has the code that docs/guides/service.md adds to the program of inbox_test.go.
+// This file has the code that docs/guides/service.md and background.md add to the program of
+// inbox_test.go.
+
+const version = "1.0"
 
 // serve replaces http.ListenAndServe.
 func (s *server) serve(ctx context.Context, options *service.Options) error {
@@ -43,6 +46,7 @@ func (s *server) serve(ctx context.Context, options *service.Options) error {
 
 func (s *server) config() fleet.Config[string] {
 	return fleet.Config[string]{
+		Version: version,
 		Tenants: fleet.OnDemand(fleet.Demand{}),
 		Open:    func(_ context.Context, user string, _ *holder.Lease) (string, error) { return user, nil },
 		Close:   s.evict, // another replica may change the user next
@@ -83,6 +87,7 @@ func (s *server) serveWhole(ctx context.Context, options *service.Options) error
 	}
 	defer replica.Close()
 	whole, err := service.Join(ctx, replica, fleet.Config[http.Handler]{
+		Version: version,
 		Tenants: fleet.Fixed("all"),
 		Open:    func(context.Context, string, *holder.Lease) (http.Handler, error) { return s.router(), nil },
 		Close:   func(http.Handler) error { return s.evictAll() },
@@ -95,6 +100,21 @@ func (s *server) serveWhole(ctx context.Context, options *service.Options) error
 		router.ServeHTTP(w, r)
 		return nil
 	}))
+}
+
+// adminRoutes reaches a user from a route that runs on any replica.
+func (s *server) adminRoutes(users *fleet.Fleet[string]) *http.ServeMux {
+	expire := fleet.Register(users, "expire", func(_ context.Context, user string, _ struct{}) (struct{}, error) {
+		s.expire(user)
+		return struct{}{}, nil
+	})
+	mux := http.NewServeMux()
+	mux.HandleFunc("POST /admin/expire/{user}", func(w http.ResponseWriter, r *http.Request) {
+		if _, err := expire(r.Context(), r.PathValue("user"), struct{}{}); err != nil {
+			http.Error(w, err.Error(), http.StatusServiceUnavailable)
+		}
+	})
+	return mux
 }
 
 // runOnLeader runs a job on one replica at a time, and retries it after an error.
@@ -238,6 +258,35 @@ func TestExistingRouterOnTwoReplicas(t *testing.T) {
 				t.Errorf("after a shutdown: %q", got)
 			}
 		})
+	}
+}
+
+func TestAdminRouteCallsTheOwner(t *testing.T) {
+	d, db := newDeployment(t), &database{rows: map[string][]string{"ann": {"hello"}}}
+	run := func(ctx context.Context, options *service.Options) error {
+		replica, err := service.Start(ctx, "inbox", options)
+		if err != nil {
+			return err
+		}
+		defer replica.Close()
+		s := newServer(db)
+		users, err := service.Join(ctx, replica, s.config())
+		if err != nil {
+			return err
+		}
+		mux := s.adminRoutes(users)
+		mux.Handle("/", front(users, s.router()))
+		return replica.Serve(ctx, mux)
+	}
+	first, _ := d.start(run)
+	second, _ := d.start(run)
+	for _, url := range []string{first, second} {
+		if got := fetch("POST", url+"/users/ann/spam"); got != "2" {
+			t.Fatalf("adding spam: %q", got)
+		}
+		if got := fetch("POST", url+"/admin/expire/ann") + fetch("GET", url+"/users/ann"); got != "hello" {
+			t.Errorf("after a call through %s: %q", url, got)
+		}
 	}
 }
 

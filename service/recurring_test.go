@@ -17,7 +17,7 @@ import (
 	"example.com/tenure/holder/holdertest"
 )
 
-// This file has the recurring job of docs/guides/service.md.
+// This file has the recurring job of docs/guides/background.md.
 
 // A schedule is a row in your database that holds the time of a job's next run.
 type schedule interface {

@@ -4,7 +4,7 @@
 //	batch of p3 under epoch 1767225600000012
 //
 // Without flags it runs alone. With -seeds, run "tenure init" once. replica.go has all the code
-// that Tenure adds, and docs/guides/service.md explains it.
+// that Tenure adds, and docs/guides/background.md explains it.
 package main
 
 import (
