@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"example.com/tenure"
 	"example.com/tenure/internal/fleet/state"
 	"example.com/tenure/internal/history"
 	"example.com/tenure/internal/input"
@@ -61,6 +62,22 @@ func TestPageShowsOnDemandAndQuarantine(t *testing.T) {
 	})}}
 	wantOnPage(t, s, "/?fleet=f", "7 awake tenants", "1 quarantined, r1 is full", ">41<", ">42<", "f/t/poison", "Fleets are shown as of")
 	wantOnPage(t, s, "/?key=asleep", "?key=f%2ft%2fasleep")
+}
+
+type followerBackend struct{ Backend }
+
+func (b followerBackend) Status() tenure.Status {
+	status := b.Backend.Status()
+	status.Role, status.Leader, status.Waiting = tenure.RoleFollower, "n2", 0
+	return status
+}
+
+func TestPageShowsQueuedAcquiresOnlyOnTheLeader(t *testing.T) {
+	cfg, f := populated()
+	f.waiting = 3
+	wantOnPage(t, NewHandler(cfg), "/", "held: 0, queued acquires: 3.")
+	cfg.Backend = followerBackend{f}
+	wantOnPage(t, NewHandler(cfg), "/", "held: 0.</p>")
 }
 
 func TestTimeline(t *testing.T) {
