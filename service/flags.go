@@ -90,7 +90,7 @@ func (o *Options) AddFlags(flags *flag.FlagSet) {
 	o.defaultTimeout = o.ShutdownTimeout == 0
 	o.ShutdownTimeout = cmp.Or(o.ShutdownTimeout, defaultShutdownTimeout)
 	own.Var((*input.Duration)(&o.ShutdownTimeout), "shutdown-timeout", "`duration` that the whole shutdown may take; --grace adds to the default")
-	own.Var((*input.Duration)(&o.Grace), "grace", "`duration` for a tenant's running requests, streams, jobs and Run to finish before a shutdown or a rebalancing moves it (at least 4s)")
+	own.Var((*input.Duration)(&o.Grace), "grace", "additional `duration` for a tenant's running requests, streams, jobs and Run to finish before it moves; it adds to the 15s that a request gets by default")
 	for name, isDefault := range map[string]*bool{"id": &o.defaultID, "http": &o.defaultHTTP, "shutdown-timeout": &o.defaultTimeout} {
 		f := own.Lookup(name)
 		f.Value = defaulted{f.Value.(flag.Getter), isDefault}
