@@ -36,8 +36,8 @@ func (f *Fleet[T]) Drain(ctx context.Context) error {
 	defer f.markDrained()
 	err := f.tenants.Drain(ctx)
 	if f.cfg.Addr != "" {
-		// Other replicas learn of the last move a moment late. If this replica has declined a request, its
-		// sender retries within longestPause.
+		// Other replicas learn of the last move a moment late, so wait until they have stopped forwarding
+		// requests here. The silence must exceed longestPause, within which a sender retries a declined request.
 		f.peers.forwarded.Await(ctx, 2*longestPause)
 	}
 	return err

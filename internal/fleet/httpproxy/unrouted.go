@@ -18,8 +18,8 @@ func (a *attempt) unrouted(response *http.Response, got receipt) bool {
 	bypassed := got.proof == "" || got.outside
 	switch response.StatusCode {
 	case http.StatusNotFound, http.StatusMethodNotAllowed:
-		// In 0.2.0, Wrap's receipt lacks "outside". A response with a length can still be recognized, because
-		// Handle's receipt would say "buffered" or "length".
+		// Release 0.2.0 does not mark a response that has bypassed Handle. If a response with a length had
+		// come from Handle, however, its receipt would say "buffered" or "length".
 		return bypassed || !got.buffered && !got.length && response.ContentLength > 0
 	case http.StatusNotImplemented:
 		return bypassed
