@@ -90,3 +90,41 @@ func TestStoredSealsStayInForce(t *testing.T) {
 		must(s, s.own(seals).do(insert(1)))
 	})
 }
+
+// Releases share the table during a rollout, so these statements of 0.11.0 must never change.
+const (
+	releasedLockID = `hashtextextended(encode('k', 'hex'), 'tenure_fence'::regclass::oid::bigint)`
+	releasedRaise  = `UPDATE tenure_fence SET epoch = epoch + 1 WHERE name = 'k'`
+)
+
+func TestSealWaitsForATransactionOfARelease(t *testing.T) {
+	each(t, perServer, func(s *site) {
+		seals := s.open()
+		s.own(seals)
+		tx, err := s.admin.Begin()
+		must(s, err)
+		defer tx.Rollback()
+		var epoch uint64
+		must(s, tx.QueryRow(`SELECT epoch FROM tenure_fence WHERE name = 'k' `+s.either("FOR SHARE", "LOCK IN SHARE MODE")).Scan(&epoch))
+		lease := s.acquire("k")
+		sealed := start(func() error { return errorOf(seals.seal(s.Context(), lease)) })
+		s.awaitLockWait()
+		must(s, tx.Commit())
+		must(s, <-sealed)
+	})
+}
+
+func TestSealOfAReleaseWaitsForATransaction(t *testing.T) {
+	each(t, perServer, func(s *site) {
+		o := s.own(s.open())
+		resume := s.pauseInside(o, insert(1))
+		if strings.HasPrefix(s.server, "p") && s.number("SELECT pg_try_advisory_xact_lock("+releasedLockID+")::int") != 0 {
+			s.Error("the transaction does not hold the advisory lock by which a release would evict it")
+		}
+		sealed := start(func() error { return errorOf(s.admin.Exec(releasedRaise)) })
+		s.awaitLockWait()
+		must(s, resume())
+		must(s, <-sealed)
+		s.wantError(o.do(insert(2)), tenure.ErrFenced, "")
+	})
+}
