@@ -35,7 +35,7 @@ func (s admittingStore) Acquire(ctx context.Context, req tenure.AcquireRequest) 
 
 func withPermits(t *testing.T, test func(p permitted)) {
 	synctest.Test(t, func(t *testing.T) {
-		source := permit.NewSource(tenure.MonotonicClock())
+		source := permit.NewSource(tenure.MonotonicClock(), tenure.MonotonicClock())
 		source.Switch("a", func() {})
 		time.Sleep(time.Hour) // the holder's clock has another origin
 		store, h := startStarvable(t, Config{})
@@ -219,7 +219,7 @@ func TestHolderUsesOneClusterWithPermits(t *testing.T) {
 		p.grant("a", time.Hour)
 		p.hold("key")
 		for cluster, admitted := range map[string]bool{"a": true, "b": false} {
-			other := permit.NewSource(tenure.MonotonicClock())
+			other := permit.NewSource(tenure.MonotonicClock(), tenure.MonotonicClock())
 			other.Switch(cluster, func() {})
 			if err := other.Admit(p.Owner()); (err == nil) != admitted {
 				p.Errorf("a client of cluster %s says: %v", cluster, err)

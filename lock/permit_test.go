@@ -31,7 +31,7 @@ func (s recoverableStore) Acquire(ctx context.Context, req tenure.AcquireRequest
 func TestEveryLockEndsWithItsPermit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		clock := tenure.MonotonicClock()
-		permits := permit.NewSource(clock)
+		permits := permit.NewSource(clock, tenure.MonotonicClock())
 		permits.Switch("a", func() {})
 		permits.Extend("a", permits.Now(), 30*time.Second)
 		h, err := holder.New(holder.Config{Store: recoverableStore{holdertest.NewStore(clock), permits}, Replica: "r1", Clock: clock})

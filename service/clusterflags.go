@@ -21,7 +21,7 @@ func (o *Options) addClusterFlags(flags *flag.FlagSet) {
 		}
 		return nil
 	})
-	own.Var((*input.Bool)(&o.AutoRecover), "auto-recover", "with --seeds, create the cluster, and recover it about 40 s after it has lost its majority; a record in --store decides when")
+	own.Var((*input.Bool)(&o.AutoRecover), "auto-recover", "with --seeds, create the cluster, and recover it about 40 s after it has lost its majority; a record in --store decides when, and a long outage of that store stops all holders")
 	own.StringVar(&o.Domain, "failure-domain", o.Domain, "`name` of this replica's host or zone; with --seeds, the votes spread over the domains")
 	own.StringVar(&o.NodeAdvertise, "node-advertise", o.NodeAdvertise, "`HOST:PORT` at which other replicas reach the node, with --seeds (default this host's IP address)")
 	own.StringVar(&o.tokens, "tokens", o.tokens, "API token `file`, as written by 'tenure cert token'")

@@ -27,7 +27,7 @@ func (s *Sequencer) settle(e *entry, o Outcome) {
 		return
 	}
 	for i := 0; i < len(e.commands); {
-		if req := e.renewedWhole(i, o.Applied.Results); req != nil {
+		if req := s.renewedWhole(e, i, o.Applied.Results); req != nil {
 			i += len(req.Commands)
 			req.AllRenewed = true
 			req.finish(o.Applied.Index, nil)
@@ -47,14 +47,14 @@ func (s *Sequencer) settle(e *entry, o Outcome) {
 
 // renewedWhole returns the brief request that starts at a command of the entry, if all of its
 // commands are consecutive and were renewed as they asked. Otherwise it returns nil.
-func (e *entry) renewedWhole(start int, results []fsm.Result) *Request {
+func (s *Sequencer) renewedWhole(e *entry, start int, results []fsm.Result) *Request {
 	req := e.sources[start].req
 	if req == nil || !req.Brief || e.sources[start].item != 0 || start+len(req.Commands) > len(e.commands) {
 		return nil
 	}
 	for i := start; i < start+len(req.Commands); i++ {
 		c, r := &e.commands[i], &results[i]
-		if e.sources[i].req != req || r.Kind != fsm.Renew || r.Code != fsm.Renewed || r.TTL != c.TTL || r.Record.Epoch != c.Epoch {
+		if e.sources[i].req != req || r.Kind != fsm.Renew || r.Code != fsm.Renewed || r.TTL != c.TTL || r.Record.Epoch != c.Epoch || s.outlastsHorizon(c, r.TTL) {
 			return nil
 		}
 	}
@@ -134,6 +134,9 @@ func (s *Sequencer) settleUnknown(e *entry, o Outcome) {
 
 // result turns the state machine's answer into the vocabulary's.
 func (s *Sequencer) result(c *fsm.Command, r *fsm.Result) tenure.Result {
+	if (r.Code == fsm.Granted || r.Code == fsm.Renewed) && s.outlastsHorizon(c, r.TTL) {
+		return unavailable(c, errNotConfirmed)
+	}
 	switch r.Code {
 	case fsm.Renewed:
 		renewed := r.Record // without what the command knows

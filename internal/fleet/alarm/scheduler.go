@@ -111,12 +111,9 @@ func New(cfg Config) *Scheduler {
 // Put takes in a change of a hint's record. s may be nil.
 func (s *Scheduler) Put(r tenure.Record) {
 	if s != nil {
-		s.note(r.Held && r.Owner != s.remover(), r.Key)
+		s.note(r.Held && r.Owner != s.Keys.Remover(), r.Key)
 	}
 }
-
-// remover is the owner that takes a hint over in order to remove it.
-func (s *Scheduler) remover() string { return string(s.Keys) + "/remove" }
 
 func (s *Scheduler) put(key string, exists bool) {
 	if h, tenant, ok := parseHint(key); ok && s.Hints {
@@ -176,7 +173,7 @@ func (s *Scheduler) remove(ctx context.Context, tenant string, hints []hint) err
 		for _, h := range batch {
 			names = append(names, h.key(s.Keys, tenant))
 		}
-		if err := keyspace.Unmark(ctx, s.Store, s.remover(), names...); err != nil {
+		if err := keyspace.Unmark(ctx, s.Store, s.Keys.Remover(), names...); err != nil {
 			return fmt.Errorf("remove the time of an alarm: %w", err)
 		}
 		s.note(false, names...)

@@ -102,6 +102,22 @@ func (k Key) UsesReserve() bool { return k.OfFleet() && kinds[k.Kind].reserve }
 // interest in a list of ownership changes.
 func (k Key) IsMessage() bool { return kinds[k.Kind].message }
 
+// IsBookkeeping reports whether an owner's tenure of the key only states a fact about a fleet, and
+// so protects no work. That applies to a member key that names its owner, and to the marks that a fleet
+// holds in its own name. The key's form is not enough, because a user's lock can be named shop/order/12.
+func (k Key) IsBookkeeping(owner string) bool {
+	switch {
+	case !k.OfFleet() || k.Kind == Tenant:
+		return false
+	case k.Kind == Membership:
+		return strings.HasPrefix(k.Rest, owner+"?")
+	}
+	return owner == k.Fleet || k.Kind == Alarm && owner == Fleet(k.Fleet).Remover()
+}
+
+// Remover is the owner that takes over the hints of alarms in order to remove them.
+func (f Fleet) Remover() string { return string(f) + "/remove" }
+
 // CutOwner cuts an owner, REPLICA/INCARNATION, off the start of a key's rest.
 func CutOwner(rest string) (owner, after string) {
 	replica := strings.IndexByte(rest, '/') + 1
