@@ -8,7 +8,7 @@ require (
 	example.com/tenure v0.11.0
 	github.com/aws/aws-sdk-go-v2 v1.51.2
 	github.com/aws/aws-sdk-go-v2/service/s3 v1.119.3
-	github.com/aws/smithy-go v1.32.0
+	github.com/aws/smithy-go v1.33.0
 	golang.org/x/sync v0.19.0
 )
 

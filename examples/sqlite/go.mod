@@ -6,7 +6,7 @@ replace example.com/tenure => ../..
 
 require (
 	example.com/tenure v0.11.0
-	modernc.org/sqlite v1.63.0
+	modernc.org/sqlite v1.64.0
 )
 
 require (
