@@ -50,7 +50,7 @@ func TestMountedPage(t *testing.T) {
 
 	// The page keeps refreshing after the voter that has served it stops.
 	var voter int
-	b.run(chromedp.Evaluate(`+/by r(\d)/.exec(document.getElementById("updated").innerText)[1]`, &voter))
+	b.run(evaluate(`+/by r(\d)/.exec(document.getElementById("updated").innerText)[1]`, &voter))
 	must(t, replicas[voter].Close())
 	_, err = spare.Holder().Acquire(b.ctx, "later")
 	must(t, err)

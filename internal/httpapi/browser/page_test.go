@@ -18,6 +18,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/chromedp/cdproto/cdp"
 	"github.com/chromedp/cdproto/emulation"
 	"github.com/chromedp/chromedp"
 
@@ -93,15 +94,15 @@ func TestPage(t *testing.T) {
 	var width int
 	var color string
 	b.run(
-		emulation.SetEmulatedMedia().WithFeatures([]*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: "dark"}}),
+		chromedp.Func(preferDark),
 		chromedp.EmulateViewport(390, 800),
-		chromedp.Evaluate(`document.querySelector('[name="key"]').focus()`, nil),
+		chromedp.Evaluate[chromedp.Void](`document.querySelector('[name="key"]').focus()`),
 		chromedp.KeyEvent("acme"),
 	)
 	b.follow("#find button")
 	b.await("#found tr", `books/t/acme \d+ free`)
 	b.follow("#found a")
-	b.run(chromedp.Evaluate(`document.documentElement.scrollWidth`, &width), chromedp.Evaluate(`getComputedStyle(document.body).color`, &color))
+	b.run(evaluate(`document.documentElement.scrollWidth`, &width), evaluate(`getComputedStyle(document.body).color`, &color))
 	b.screenshot("phone")
 	if width > 390 || color != "rgb(255, 255, 255)" {
 		t.Errorf("on a dark screen of 390 pixels, the page is %d wide and its text is %s", width, color)
@@ -118,7 +119,7 @@ func openBrowser(t *testing.T) browser {
 	if err != nil || testing.Short() {
 		t.Skip("needs chromium, and is not short")
 	}
-	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath(program), chromedp.WSURLReadTimeout(time.Minute),
+	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath(program), chromedp.StartTimeout(time.Minute),
 		chromedp.Flag("disable-background-networking", true), chromedp.Flag("no-proxy-server", true),
 		chromedp.Flag("disable-quic", true), chromedp.Flag("disable-component-update", true), chromedp.Flag("disable-sync", true),
 		chromedp.Flag("host-resolver-rules", "MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"))
@@ -134,18 +135,36 @@ func openBrowser(t *testing.T) browser {
 	return browser{t, ctx}
 }
 
-func (b browser) run(actions ...chromedp.Action) {
+func (b browser) run(actions ...chromedp.Action[chromedp.Void]) {
 	b.t.Helper()
-	if err := chromedp.Run(b.ctx, actions...); err != nil {
+	if err := chromedp.Do(b.ctx, actions...); err != nil {
 		b.t.Fatal(err)
 	}
+}
+
+// store returns an action that saves the result of another one.
+func store[T any](action chromedp.Action[T], result *T) chromedp.Action[chromedp.Void] {
+	return chromedp.Func(func(ctx context.Context, target *chromedp.Target) (err error) {
+		*result, err = action(ctx, target)
+		return err
+	})
+}
+
+func evaluate[T any](expression string, result *T) chromedp.Action[chromedp.Void] {
+	return store(chromedp.Evaluate[T](expression), result)
+}
+
+func preferDark(ctx context.Context, target *chromedp.Target) error {
+	features := []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: "dark"}}
+	_, err := cdp.Call(ctx, target, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{Features: features})
+	return err
 }
 
 // follow clicks the first matching element and waits for the next page.
 func (b browser) follow(selector string) {
 	b.t.Helper()
 	b.await(selector, "")
-	b.run(chromedp.Evaluate(fmt.Sprintf(`window.leaving = true; document.querySelector(%q).click()`, selector), nil))
+	b.run(chromedp.Evaluate[chromedp.Void](fmt.Sprintf(`window.leaving = true; document.querySelector(%q).click()`, selector)))
 	b.until("the page behind "+selector, `!window.leaving && document.readyState === "complete"`)
 }
 
@@ -164,12 +183,12 @@ func (b browser) until(what, condition string) {
 	var err error
 	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); time.Sleep(50 * time.Millisecond) {
 		var met bool
-		if err = chromedp.Run(b.ctx, chromedp.Evaluate(condition, &met)); err == nil && met {
+		if err = chromedp.Do(b.ctx, evaluate(condition, &met)); err == nil && met {
 			return
 		}
 	}
 	var text string
-	b.run(chromedp.Evaluate(`document.body.innerText`, &text))
+	b.run(evaluate(`document.body.innerText`, &text))
 	b.t.Fatalf("timed out waiting for %s (last error: %v)\n%s", what, err, text)
 }
 
@@ -178,7 +197,7 @@ func (b browser) screenshot(name string) {
 		return
 	}
 	var png []byte
-	b.run(chromedp.FullScreenshot(&png, 100))
+	b.run(store(chromedp.FullScreenshot(100), &png))
 	if err := os.WriteFile(filepath.Join(*screenshots, name+".png"), png, 0o644); err != nil {
 		b.t.Fatal(err)
 	}
