@@ -1,9 +1,10 @@
-// Package storeuse keeps a replica that runs alone out of the store of a running fleet. Such a
-// replica has a newer cluster, and so higher epochs. Any tenant that it opened would be sealed
-// against the fleet.
+// Package storeuse keeps a new cluster out of the store of a running fleet. Each key could otherwise
+// have an owner in both clusters. The new cluster also has higher epochs, so any tenant that it opened
+// would be sealed against the fleet.
 //
-// The replicas of a fleet keep a mark in their store. A replica that runs alone challenges that mark,
-// and removes it only if no replica of the fleet has replaced it in time. No two clocks are compared.
+// The replicas of a fleet keep a mark in their store. A replica that runs alone, or is about to create a
+// cluster, challenges that mark. It continues only if no replica of the fleet has replaced the challenge
+// in time. No two clocks are compared.
 package storeuse
 
 import (
@@ -42,20 +43,23 @@ type mark struct {
 	Fleet      string `json:"fleet"`
 	ClusterID  string `json:"cluster_id"`
 	Challenged bool   `json:"challenged,omitempty"`
+	Founding   string `json:"founding,omitempty"` // the fleet's name, in the challenge of a founder
 	Nonce      string `json:"nonce"`
 
 	stored []byte
 }
 
 // A User is one replica of a service with a store. A replica of a fleet calls [User.Defend] and
-// [User.Mark]. One that runs alone calls [User.Claim] and then [User.Watch].
+// [User.Mark], and [User.Reserve] before it creates a cluster. One that runs alone calls [User.Claim]
+// and then [User.Watch].
 type User struct {
 	Slot    clusterrecord.Slot
 	Fleet   string
 	Cluster func() string // returns the ID of the replica's cluster, or "" while it has none
 	Log     hclog.Logger
 
-	bound atomic.Bool // the store has proved to be the fleet's
+	bound   atomic.Bool // the store has proved to be the fleet's
+	silence atomic.Pointer[silence]
 }
 
 func (u *User) read(ctx context.Context) (m mark, err error) {
@@ -66,6 +70,7 @@ func (u *User) read(ctx context.Context) (m mark, err error) {
 	if m.Format > format {
 		return m, fmt.Errorf("the mark of the store's fleet has format %d, and this release reads format %d", m.Format, format)
 	}
+	m.Fleet = cmp.Or(m.Fleet, m.Founding)
 	return m, err
 }
 
@@ -78,13 +83,13 @@ func (u *User) write(ctx context.Context, m mark) (mark, error) {
 	return m, u.Slot.Swap(ctx, old, m.stored)
 }
 
-// Defend removes challenges until ctx is cancelled. It needs no cluster, because a fleet that has
-// lost its majority, or is still starting, needs its store again.
+// Defend removes challenges until ctx is cancelled. It needs no leader, because a fleet that has lost its
+// majority needs its store again. So does a fleet that is still starting, but it must not block its own founder.
 func (u *User) Defend(ctx context.Context) {
 	for ; ctx.Err() == nil; task.Rest(ctx, readInterval) {
 		u.renewIf(ctx, func(m mark) bool {
 			if m.Fleet == u.Fleet {
-				return m.Challenged
+				return m.Challenged && (m.Founding == "" || u.Cluster() != "")
 			}
 			return u.bound.Load()
 		})
@@ -101,12 +106,18 @@ func (u *User) Mark(ctx context.Context) {
 func (u *User) renewIf(ctx context.Context, outdated func(mark) bool) {
 	ctx, cancel := context.WithTimeout(ctx, roundTimeout)
 	defer cancel()
+	began := time.Now()
 	m, err := u.read(ctx)
-	if err == nil && outdated(m) {
+	if err != nil {
+		u.silence.Store(nil) // The fleet may have had the same outage.
+		return
+	}
+	u.silence.Store(&silence{stored: m.stored, length: u.silenceOf(m, began), ended: time.Now()})
+	if outdated(m) {
 		_, err = u.write(ctx, mark{Fleet: u.Fleet, ClusterID: u.Cluster(), stored: m.stored})
 	}
 	if err != nil && m.Challenged && !errors.Is(err, clusterrecord.ErrChanged) {
-		u.Log.Warn("cannot respond to a replica that runs alone and is about to take this fleet's store; stop that replica", "error", err)
+		u.Log.Warn("cannot respond to a replica that is about to use this fleet's store for another cluster; stop that replica", "error", err)
 	}
 }
 
@@ -122,8 +133,11 @@ func (u *User) Claim(ctx context.Context) error {
 		return err
 	}
 	u.Log.Info("a fleet has used this store; checking that it has stopped", "wait", Wait)
-	if !m.Challenged { // Another challenger would take a new nonce for the fleet's response.
+	// Another replica that runs alone would take a new nonce for the fleet's response. The challenge of a
+	// founder is not enough, because a fleet that is still starting ignores it.
+	if !m.Challenged || m.Founding != "" {
 		m.Challenged = true
+		m.Founding = ""
 		m, err = u.write(ctx, m)
 		if err != nil {
 			return err

@@ -20,11 +20,12 @@ type memorySlot struct {
 	mu        sync.Mutex
 	stored    []byte
 	hungUntil time.Time
+	delay     time.Duration // of every read
 }
 
 func (s *memorySlot) Read(ctx context.Context) ([]byte, error) {
 	s.mu.Lock()
-	hang := time.Until(s.hungUntil)
+	hang := max(time.Until(s.hungUntil), s.delay)
 	s.mu.Unlock()
 	select {
 	case <-time.After(hang):
@@ -56,11 +57,17 @@ func (s *memorySlot) run(ctx context.Context, fleet, cluster string) {
 	synctest.Wait()
 }
 
-func TestClaim(t *testing.T) {
-	golden, err := os.ReadFile("testdata/mark-1.golden")
+// golden returns the challenge of a replica of 0.11.0 that runs alone.
+func golden(t *testing.T) []byte {
+	stored, err := os.ReadFile("testdata/mark-1.golden")
 	if err != nil {
 		t.Fatal(err)
 	}
+	return stored
+}
+
+func TestClaim(t *testing.T) {
+	abandoned := golden(t)
 	for name, c := range map[string]struct {
 		prepare func(context.Context, *memorySlot)
 		want    error
@@ -70,7 +77,7 @@ func TestClaim(t *testing.T) {
 		"running fleet":            {func(ctx context.Context, s *memorySlot) { s.run(ctx, "notes", "fleet") }, ErrInUse, 0},
 		"clients of the same node": {func(ctx context.Context, s *memorySlot) { s.run(ctx, "notes", "lone") }, nil, 0},
 		"stopped fleet":            {func(ctx context.Context, s *memorySlot) { s.user("notes", "fleet").Mark(ctx) }, nil, Wait},
-		"abandoned challenge":      {func(_ context.Context, s *memorySlot) { s.stored = golden }, nil, Wait},
+		"abandoned challenge":      {func(_ context.Context, s *memorySlot) { s.stored = abandoned }, nil, Wait},
 		"fleet that waits for its cluster": {func(ctx context.Context, s *memorySlot) {
 			s.user("notes", "fleet").Mark(ctx)
 			go s.user("notes", "").Defend(ctx)
