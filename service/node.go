@@ -56,7 +56,9 @@ func (r *Replica) openMember(ctx context.Context) (*member.Member, error) {
 		AllUsePermits: r.allUsePermits, TTL: o.TTL, Derived: o.derivedAddr,
 	}
 	if r.store != nil {
+		r.use = r.newStoreUse()
 		seating.StoredEpoch = r.store.HighestEpoch
+		seating.StoreUse = r.use
 	}
 	return member.Open(ctx, member.Config{
 		Config: seating, Log: r.log, Alone: o.runsAlone(), ClientOnly: o.nodeAddr() == "",

@@ -32,7 +32,6 @@ func (r *Replica) awaitDependencies(ctx context.Context) error {
 	needed := []dependency{{"waiting for the cluster", r.checkCluster, 2 * time.Second, 50 * time.Millisecond, 3 * time.Second}}
 	if r.store != nil {
 		r.logStore()
-		r.use = r.newStoreUse()
 		if r.options.runsAlone() {
 			needed = append(needed, dependency{"waiting for the store", r.checkUnused, storeuse.Wait + storeTimeout, time.Second, 0})
 		} else {

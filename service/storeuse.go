@@ -1,6 +1,7 @@
 package service
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,7 +12,12 @@ import (
 )
 
 func (r *Replica) newStoreUse() *storeuse.User {
-	return &storeuse.User{Slot: clusterrecord.UseSlotOf(r.store), Fleet: r.name, Cluster: route.PoolOf(r.cluster).ClusterID, Log: r.log}
+	return &storeuse.User{Slot: clusterrecord.UseSlotOf(r.store), Fleet: r.name, Cluster: r.knownCluster, Log: r.log}
+}
+
+// knownCluster includes a cluster that the replica only remembers, because that cluster may run without it.
+func (r *Replica) knownCluster() string {
+	return cmp.Or(route.PoolOf(r.cluster).ClusterID(), r.member.Lineage().ClusterID)
 }
 
 // checkUnused keeps a replica that runs alone from opening the tenants of a running fleet.

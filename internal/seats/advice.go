@@ -141,3 +141,8 @@ func (c *Config) unknownClusterAdvice() string {
 func refuse(format string, args ...any) error {
 	return &tenure.UnavailableError{Reason: fmt.Sprintf(format, args...)}
 }
+
+// unfinished is like refuse, for a command that may have had an effect.
+func unfinished(format string, args ...any) error {
+	return &tenure.UnavailableError{MaybeApplied: true, Reason: fmt.Sprintf(format, args...)}
+}

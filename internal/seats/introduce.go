@@ -75,7 +75,7 @@ func (r *recoverer) announce(ctx context.Context, cluster string) (warning strin
 		sleep(ctx, tick)
 		pending = introduce(pending)
 		if ctx.Err() != nil {
-			return "", refuse("cluster %s has been created, but the seed %s has not joined it: read that seed's status, and check that it can connect to %s; do not create another cluster",
+			return "", unfinished("cluster %s has been created, but the seed %s has not joined it: read that seed's status, and check that it can connect to %s; do not create another cluster",
 				cluster, seed, r.cfg.Node.Advertise)
 		}
 	}

@@ -39,7 +39,7 @@ func (l *introductionLoop) step(ctx context.Context) {
 	isSeed := slices.Contains(l.peers.lastSurvey().seeds, l.cfg.Node.Advertise)
 	switch {
 	case l.local.unconfirmed.Load(): // The seeds must not adopt a leftover cluster in place of the fleet's.
-	case known.Operating && !connected && !l.cfg.recorded():
+	case known.Operating && !connected && !l.peers.hasRecord():
 		// Repeat the introduction, because an init or a recovery can take longer than callerMemory.
 		l.peers.call(ctx, l.peers.seedAddrs(ctx), true)
 	case known.ClusterID == "" || isSeed || connected && l.followsAnother():
