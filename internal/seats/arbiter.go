@@ -2,9 +2,11 @@ package seats
 
 import (
 	"context"
+	"errors"
 	"strings"
 	"time"
 
+	"example.com/tenure"
 	"example.com/tenure/internal/fleet/keys"
 	"example.com/tenure/internal/httpapi"
 	"example.com/tenure/internal/permit"
@@ -18,7 +20,7 @@ var _ httpapi.Arbiter = arbiter{}
 
 func (a arbiter) ClaimFirst(ctx context.Context, cluster httpapi.Lineage) error {
 	if err := a.store.claim(ctx, record{}, cluster); err != nil {
-		return refuse("%v", err)
+		return &tenure.UnavailableError{MaybeApplied: errors.Is(err, errRecord), Reason: err.Error()}
 	}
 	return nil
 }
