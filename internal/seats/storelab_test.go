@@ -10,8 +10,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
+
 	"example.com/tenure/client"
 	"example.com/tenure/internal/clusterrecord"
+	"example.com/tenure/internal/storeuse"
 )
 
 // serveAgain is how soon after a loss the fleet must grant keys again.
@@ -21,6 +24,7 @@ const serveAgain = 45 * time.Second
 type memoryStore struct {
 	mu       sync.Mutex
 	stored   []byte
+	mark     []byte // of package storeuse
 	down     bool
 	readOnly bool
 	cut      []string // the hosts that cannot reach it
@@ -119,7 +123,29 @@ func (v storeView) Swap(ctx context.Context, old, next []byte) error {
 	return v.onSwap(v.host, decoded(next), true)
 }
 
-// A storeLab is a lab whose replicas recover automatically. No test in it runs init.
+// A markView is a host's connection to the store's mark.
+type markView struct{ storeView }
+
+func (v markView) Read(ctx context.Context) (mark []byte, err error) {
+	err = v.connect(ctx)
+	v.set(func() { mark = v.mark })
+	return mark, err
+}
+
+func (v markView) Swap(ctx context.Context, old, next []byte) error {
+	if err := v.connect(ctx); err != nil {
+		return err
+	}
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if !bytes.Equal(old, v.mark) {
+		return clusterrecord.ErrChanged
+	}
+	v.mark = next
+	return nil
+}
+
+// A storeLab is a lab whose replicas share a store.
 type storeLab struct {
 	*lab
 	store *memoryStore
@@ -140,6 +166,29 @@ func (l storeLab) launch(cfg Config) *replica {
 	}
 	r := l.start(cfg)
 	r.store.bound.Store(true)
+	return r
+}
+
+// serve starts a replica that keeps the store's mark, as package service does. The store has no tenants.
+func (l storeLab) serve(cfg Config, automatic bool) (r *replica) {
+	l.Helper()
+	use := &storeuse.User{Slot: markView{storeView{l.store, cfg.Node.ID}}, Fleet: cfg.Name, Log: hclog.NewNullLogger()}
+	cfg.StoreUse = use
+	cfg.StoredEpoch = noTenants
+	cfg.Record = nil
+	if automatic {
+		r = l.launch(cfg)
+	} else {
+		r = l.start(cfg)
+	}
+	use.Cluster = func() string { return r.Lineage().ClusterID }
+	r.life.start(use.Defend)
+	r.life.start(func(ctx context.Context) {
+		for r.Ready() != nil && ctx.Err() == nil {
+			sleep(ctx, time.Second)
+		}
+		use.Mark(ctx)
+	})
 	return r
 }
 
