@@ -157,7 +157,7 @@ func TestOnlyOneFounderPasses(t *testing.T) {
 			if used {
 				slot = stoppedFleet(t.Context())
 			}
-			slot.delay = 10 * time.Millisecond
+			slot.swapDelay = 10 * time.Millisecond // All founders read the same mark.
 			var passed atomic.Int32
 			var founders sync.WaitGroup
 			for range 5 {

@@ -21,6 +21,7 @@ type memorySlot struct {
 	stored    []byte
 	hungUntil time.Time
 	delay     time.Duration // of every read
+	swapDelay time.Duration
 }
 
 func (s *memorySlot) Read(ctx context.Context) ([]byte, error) {
@@ -37,6 +38,7 @@ func (s *memorySlot) Read(ctx context.Context) ([]byte, error) {
 }
 
 func (s *memorySlot) Swap(_ context.Context, old, next []byte) error {
+	time.Sleep(s.swapDelay)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !bytes.Equal(old, s.stored) {
