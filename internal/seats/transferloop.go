@@ -24,7 +24,7 @@ type transferLoop struct {
 }
 
 func (l *transferLoop) step(ctx context.Context) {
-	if l.store.readAge() < transferAfter || !l.local.leads() {
+	if l.store.confirmedWithin(transferAfter) || !l.local.leads() {
 		return
 	}
 	if heir := l.readingVoter(ctx); heir != "" {
