@@ -1,0 +1,118 @@
+package ways
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+)
+
+const (
+	checkInterval = 100 * time.Millisecond
+	retryInterval = 700 * time.Millisecond
+	// CallTimeout is how long a contender should wait for a cluster that may never respond.
+	CallTimeout = 3 * time.Second
+)
+
+// A Gate returns nil if its caller has owned the key at some instant during the call.
+type Gate func() error
+
+// A Candidate is a replica that contends for the key of one way.
+type Candidate struct {
+	Replica
+	// Key may get a prefix or a suffix on its way to the cluster.
+	Key string
+
+	history   *history
+	partition *partition
+	acquired  func() bool // If set, it is called when a term begins.
+}
+
+// Own records the candidate as the key's owner until the gate closes or ctx is cancelled.
+func (c *Candidate) Own(ctx context.Context, gate Gate) error {
+	if err := gate(); err != nil {
+		return err
+	}
+	if c.acquired != nil {
+		c.acquired()
+	}
+	extend := c.history.begin(c.Name)
+	for sleep(ctx, checkInterval) {
+		before := time.Now()
+		if err := gate(); err != nil {
+			return err
+		}
+		extend(before)
+	}
+	return ctx.Err()
+}
+
+// OwnBriefly is Own for a lock that cannot report its loss, and so protects only short work. The
+// work takes 1 s. The first owner's work lasts until 1 s after the partition has begun.
+func (c *Candidate) OwnBriefly(ctx context.Context) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(c.partition.begun, func() { time.AfterFunc(time.Second, cancel) })()
+	return c.Own(ctx, ctx.Err)
+}
+
+// A term is a time during which a replica has certainly owned a key: from after the first
+// successful check of its gate until before the last one.
+type term struct {
+	replica  string
+	from, to time.Time
+}
+
+// A history has the terms of one key, and each replica's last error.
+type history struct {
+	mu     sync.Mutex
+	terms  []term
+	errors map[string]error
+}
+
+func (h *history) begin(replica string) (extend func(to time.Time)) {
+	now := time.Now()
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	i := len(h.terms)
+	h.terms = append(h.terms, term{replica, now, now})
+	return func(to time.Time) {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		h.terms[i].to = to
+	}
+}
+
+func (h *history) noteError(replica string, err error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.errors[replica] = err
+}
+
+func (h *history) has(matches func(term) bool) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return slices.ContainsFunc(h.terms, matches)
+}
+
+// overlap returns two terms that overlap. The contenders must have stopped.
+func (h *history) overlap() (a, b term, found bool) {
+	for i, a := range h.terms {
+		for _, b := range h.terms[i+1:] {
+			if a.from.Before(b.to) && b.from.Before(a.to) {
+				return a, b, true
+			}
+		}
+	}
+	return a, b, false
+}
+
+// sleep returns false if ctx is cancelled first.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
