@@ -5,14 +5,13 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"log"
 	"os"
 	"path/filepath"
 	"slices"
 	"sync"
 	"time"
 
-	"example.com/tenure/holder"
+	"example.com/tenure/lock"
 	"example.com/tenure/service"
 )
 
@@ -51,19 +50,15 @@ func (g gateLog) work(ctx context.Context, tenant string, epoch uint64) {
 
 // lead competes for a lock, and records the end of each tenure.
 func (g gateLog) lead(ctx context.Context, r *service.Replica) {
-	h, err := holder.New(holder.Config{Store: r.Cluster(), Replica: r.Options().ID})
-	if err != nil {
-		log.Fatal(err)
-	}
 	for ; ctx.Err() == nil; time.Sleep(workInterval) {
-		lease, err := h.AcquireWait(ctx, "leader")
+		locked, unlock, err := r.Locks().Lock(ctx, "leader")
 		if err != nil {
 			continue
 		}
-		for locked := lease.Context(); g.pass(locked, "lock", lease.Key(), lease.Epoch()); {
+		for g.pass(locked, "lock", "leader", lock.Lease(locked).Epoch()) {
 			time.Sleep(workInterval)
 		}
-		_ = lease.Release(ctx) // otherwise it expires
+		unlock()
 	}
 }
 
