@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"reflect"
 	"regexp"
 	"runtime"
 	"slices"
@@ -17,8 +18,10 @@ import (
 	"syscall"
 	"testing"
 
+	"example.com/tenure/holder"
 	"example.com/tenure/internal/longtest"
 	"example.com/tenure/internal/testdata/ways"
+	"example.com/tenure/lock"
 )
 
 // A key has one owner, however it was acquired. Package ways has the table and the scenario.
@@ -67,6 +70,14 @@ func TestWaysCoverTheAPI(t *testing.T) {
 		listed = append(listed, strings.Fields(way.Uses)...)
 	}
 	exported := slices.Concat(operations(t, "holder"), operations(t, "lock"))
+	// These types could also get methods from an embedded field.
+	for _, typ := range []reflect.Type{reflect.TypeFor[*holder.Holder](), reflect.TypeFor[*holder.Lease](), reflect.TypeFor[*lock.Locks]()} {
+		for i := range typ.NumMethod() {
+			exported = append(exported, typ.Elem().String()+"."+typ.Method(i).Name)
+		}
+	}
+	slices.Sort(exported)
+	exported = slices.Compact(exported)
 	for _, name := range exported {
 		if !slices.Contains(listed, name) {
 			t.Errorf("%s is new: add a row that uses it to ways.Table, or add it to ways.OwnsNothing", name)
