@@ -16,7 +16,7 @@ func TestOneOwner(t *testing.T) {
 				return err
 			}
 			defer storage.Unlock(ctx, c.Key)
-			return c.OwnBriefly(ctx)
+			return c.OwnWhileLocked(ctx)
 		},
 		"CertMagic's TryLock": func(ctx context.Context, c *ways.Candidate) error {
 			storage := tenurecertmagic.New(nil, c.Locks)
@@ -24,7 +24,7 @@ func TestOneOwner(t *testing.T) {
 				return err
 			}
 			defer storage.Unlock(ctx, c.Key)
-			return c.OwnBriefly(ctx)
+			return c.OwnWhileLocked(ctx)
 		},
 	})
 }

@@ -17,7 +17,7 @@ func TestOneOwner(t *testing.T) {
 				return err
 			}
 			defer job.Unlock(ctx)
-			return c.OwnBriefly(ctx)
+			return c.OwnWhileLocked(ctx)
 		},
 		"gocron's elector": func(ctx context.Context, c *ways.Candidate) error {
 			elector := tenuregocron.NewElector(c.Locks, c.Key)

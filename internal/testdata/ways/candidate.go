@@ -3,6 +3,7 @@ package ways
 import (
 	"context"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 )
@@ -47,8 +48,20 @@ func (c *Candidate) Own(ctx context.Context, gate Gate) error {
 	return ctx.Err()
 }
 
-// OwnBriefly is Own for a lock that cannot report its loss, and so protects only short work. The
-// work takes 1 s. The first owner's work lasts until 1 s after the partition has begun.
+// OwnWhileLocked is Own for an adapter that has locked the key through the replica's Locks, and whose interface cannot
+// report the loss of a lock. It checks the lease behind that lock. Work that outlasts the lease is unprotected, however
+// short it is: a permit can expire just after the grant.
+func (c *Candidate) OwnWhileLocked(ctx context.Context) error {
+	for _, lease := range c.holder.Leases() {
+		if strings.HasSuffix(lease.Key(), c.Key) {
+			return c.Own(ctx, lease.AssertHeld)
+		}
+	}
+	return errClosed
+}
+
+// OwnBriefly is for such an adapter with its own client. It has no permits, so a grant protects work of 1 s.
+// The first owner's work lasts until 1 s after the partition has begun.
 func (c *Candidate) OwnBriefly(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
