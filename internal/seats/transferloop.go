@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"example.com/tenure/internal/httpapi"
 	"example.com/tenure/internal/logqueue"
 )
 
@@ -11,7 +12,7 @@ const (
 	// A replica reports its read of the record as overdue when the last successful one began lateRead ago.
 	lateRead = readInterval + time.Second
 	// transferAfter is longer, so that all voters already report an outage that they share with the leader.
-	transferAfter = 2 * lateRead
+	transferAfter = 5 * time.Second
 )
 
 // A transferLoop moves the leadership away from a replica that cannot read the record. That replica's
@@ -24,31 +25,45 @@ type transferLoop struct {
 }
 
 func (l *transferLoop) step(ctx context.Context) {
-	if l.store.confirmedWithin(transferAfter) || !l.local.leads() {
+	if !l.due() {
 		return
 	}
-	if heir := l.readingVoter(ctx); heir != "" {
+	sleep(ctx, urgentReads) // A leader that has only just started is about to bind the store.
+	if !l.due() {
+		return
+	}
+	if heir := l.heir(ctx); heir != "" {
 		l.transfer(ctx, heir)
 	}
-	sleep(ctx, urgentReads)
 }
 
-// readingVoter returns the ID of another voter that has recently read the record, or "".
-func (l *transferLoop) readingVoter(ctx context.Context) string {
+func (l *transferLoop) due() bool { return !l.store.confirmedWithin(transferAfter) && l.local.leads() }
+
+// heir returns the ID of another voter that can grant, or "".
+func (l *transferLoop) heir(ctx context.Context) string {
 	for _, m := range l.local.node().Status().Members {
 		if !m.Voter || m.Leader || !m.Reachable {
 			continue
 		}
 		s, err := l.peers.statusAt(ctx, m.Addr, &visit{timeout: time.Second})
-		if err == nil && s.Seats != nil && hasPermit(s) && !s.Seats.ReadLate {
+		if err == nil && s.Seats != nil && l.canGrant(s) {
 			return m.ID
 		}
 	}
 	return ""
 }
 
+// canGrant accepts a voter without automatic recovery only in place of a leader on the wrong store. Such a
+// voter checks no horizon, so it must not get the leadership whenever the store is unreachable.
+func (l *transferLoop) canGrant(s httpapi.Status) bool {
+	if !s.Seats.AutoRecover {
+		return !l.store.bound.Load()
+	}
+	return hasPermit(s) && !s.Seats.ReadLate
+}
+
 func (l *transferLoop) transfer(ctx context.Context, id string) {
-	l.log.Warn("transferring the leadership because this replica cannot read the store", "to", id)
+	l.log.Warn("transferring the leadership because the store has not confirmed this replica's cluster", "to", id)
 	ctx, cancel := context.WithTimeout(ctx, confirmTimeout)
 	defer cancel()
 	if err := l.local.node().Transfer(ctx, id); err != nil && l.local.leads() {
