@@ -1,0 +1,139 @@
+package differential_test
+
+import (
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// A pattern matches a difference by the start of its text, in a draw that has a word for each of the
+// expressions in words. The first of those is the cause, which the test removes to look for further differences.
+// An expression that starts with "!" must match no word.
+type pattern struct{ difference, words string }
+
+// These expressions match a draw in which a replica forwards or tries to, and middleware that wraps the body or
+// hides the writer.
+const (
+	forwards = ` via|wait=(move|later|crash)`
+	wraps    = ` out=(otel|maxbytes|fragile|gunzip|inflate)`
+	hides    = `out=(hide|timeout)`
+	slow     = `send=(trickle|stall|duplex)`
+)
+
+// accepted lists every way in which a fleet may differ from one server. The reference has the same names and reasons.
+var accepted = []struct {
+	name, reason string
+	patterns     []pattern
+}{
+	{"A forward fails if it cannot read the body", "The client gets 400 or 413 from the forwarding replica, or middleware sees its reader's panic, even if the handler would not have read that far.", []pattern{
+		{`runs: fleet ""|status: fleet "(413|broken)"|read: fleet "failed`, `out=maxbytes body` + forwards},
+		{`runs: fleet ""|status: fleet "(broken|500)"`, `out=fragile body=\d{5}` + forwards},
+	}},
+	{"A forward can wait for the body", "It first reads 1 MiB of a wrapped body of known length, because middleware may have changed that length, and the first bytes of any body of up to 4 KiB.", []pattern{
+		{`start|runs: fleet "", plain "run"`, slow + ` !frame` + wraps + forwards},
+		{`start`, slow + ` !frame body=\d{1,4}$` + forwards},
+	}},
+	{"Status 100 comes early", "A forward needs the body before the handler reads it. So does a waiting request without `Fleet.Listener`, after 250 ms.", []pattern{
+		{`continue: fleet "100", plain ""`, `expect` + forwards},
+		{`continue: fleet "100", plain ""`, `expect fleet=bare wait`},
+	}},
+	{"A broken hop becomes 503", "The forwarding replica cannot know why the owner has closed the connection. It sends a read once more.", []pattern{
+		{`status: fleet "503", plain "broken"`, `do=panic|(in|out)=fragile|server=writetimeout` + forwards},
+		{`runs: fleet "run run", plain "run"`, `do=panic|server=writetimeout method` + forwards},
+	}},
+	{"Timeouts count differently", "They start again after a wait and on the owner, and bytes that were read ahead stay readable. A wait does not help middleware that reads the body before it.", []pattern{
+		{`runs: fleet ""|status: fleet "broken"`, `server send=(stall|duplex) out=signature wait`},
+		{`status: fleet "\d+", plain "(broken|422|403|415)"`, `server via|wait`},
+		{`status: fleet "\d+", plain "503"`, `server=readtimeout in=timeout via|wait`},
+	}},
+	{"A stream does not wait for an unread body", "Over HTTP/1, the replica closes the connection after the response instead.", []pattern{
+		{`flushed|status: fleet "\d+", plain "broken"`, slow + ` !proto do=(flush|(write|rows|copy|file):(104857[567]|13107..)$)`},
+	}},
+	{"A move cancels a request after 15 s", "The tenant must close. See [long requests](#long-requests).", []pattern{
+		{`status: fleet "(503|broken)"|runs: fleet "run run"|context`, `wait=later do=work:16100|send=(stall|duplex)`},
+	}},
+	{"A move can refuse a buffered upload", "If middleware has read more than 1 MiB on the old owner, the body cannot be sent again, and the client gets 503.", []pattern{
+		{`runs: fleet "", plain "run"`, `out=signature body=(104857[567]|13107..)$ wait=move via`},
+	}},
+	{"An abandoned write can run", "The replica cannot [read every body ahead](#queued-requests).", []pattern{
+		{`runs: fleet "run", plain ""`, `client=leaves wait body=(104857[567]|13107..)$`},
+		{`runs: fleet "run", plain ""`, `frame=trailer client=leaves wait fleet=bare`},
+		{`runs: fleet "run", plain ""`, `fleet=bare client=leaves wait via expect|out=(hide|timeout|signature)`},
+	}},
+	{"The response is buffered", "Until a part has been sent, a status that follows a `Write` still counts, and a panic drops what the handler has written.", []pattern{
+		{`status: fleet "500", plain "200"`, `do=error do=(write|rows|copy)`},
+		{`status: fleet "500"|body|header`, `do=panic out=recover`},
+		{`status: fleet "broken", plain "200"`, `do=panic method=HEAD`},
+	}},
+	{"A response's framing can change", "A buffered or forwarded response may gain or lose `Content-Length`, and gain a trailer that `net/http` would drop.", []pattern{
+		{`length|trailer: fleet "map\[Late:\[2`, `do=(trailer|declare)`},
+		{`length|flushed`, `method=HEAD proto=2` + forwards},
+		{`length: fleet "0", plain "-1"`, `do=flush proto=2` + forwards},
+	}},
+	{"The hop uses HTTP/1", "A client of HTTP/2 therefore loses the `Content-Type` of a 304, and the trailers of a response that has a length or no body. Its response can wait for an unread body, and `ReadTimeout` applies to bytes that have arrived.", []pattern{
+		{`header|trailer`, `do=status:[23]04 proto=2 do=(type|declare|trailer)` + forwards},
+		{`trailer`, `do=file proto=2 do=(declare|trailer)` + forwards},
+		{`status: fleet "422"`, `server=readtimeout proto=2 do=work` + forwards},
+		{`end|flushed`, slow + ` proto=2` + forwards},
+	}},
+	{"Middleware without `Unwrap` hides the server", "A `Flush` fails but fixes the status, and a forward can lose trailers. Without `Fleet.Wrap`, the fleet cannot extend timeouts either.", []pattern{
+		{`status: fleet "200", plain "500"`, `do=flush do=error ` + hides},
+		{`trailer`, `do=(trailer|declare) ` + hides + forwards},
+		{`runs: fleet ""|status: fleet "(broken|400)"`, `server fleet=(bare|nowrap) ` + hides + ` via|wait`},
+	}},
+	{"A pending read delays the handler", "Without `Fleet.Listener`, or over HTTP/2 without `Fleet.Wrap`, the fleet cannot stop a [read through middleware](#wrapped-bodies). The request waits for the client's next bytes, and gets 503 (`not applied`) at its usual limit.", []pattern{
+		{`start|runs: fleet "", plain "run"`, slow + ` fleet=bare wait` + wraps},
+		{`start|runs: fleet "", plain "run"`, slow + ` fleet=nowrap proto=2 wait=(move|later)` + wraps},
+	}},
+	{"A pending read overlaps with a forwarded header", "In the same cases, a forwarded stream or 1xx response starts during that read, as that of a full-duplex handler does.", []pattern{
+		{`overlap: fleet "a read runs with a use of the header\.",`, `fleet=bare body` + forwards},
+		{`overlap: fleet "a read runs with a use of the header\.",`, `fleet=nowrap proto=2 body` + forwards},
+	}},
+	{"A pending read must end with `Handle`", "Over HTTP/1, its interruption cancels the request's context. If it cannot be interrupted, the response waits for the client's next bytes.", []pattern{
+		{`after`, slow + ` out=audit via|wait` + wraps},
+		{`end`, slow + ` ` + hides + ` via|wait` + wraps},
+	}},
+}
+
+// accept returns the name of an accepted difference and the index of its cause in the draw, or "".
+func accept(d draw, found difference) (name string, cause int) {
+	for _, entry := range accepted {
+		for _, p := range entry.patterns {
+			if cause := p.match(d, found); cause >= 0 {
+				return entry.name, cause
+			}
+		}
+	}
+	return "", -1
+}
+
+// match returns the index of the cause, or -1.
+func (p pattern) match(d draw, found difference) int {
+	if !startsWith(p.difference)(found.String()) {
+		return -1
+	}
+	words := strings.Fields(p.words)
+	for _, word := range words {
+		expression, absent := strings.CutPrefix(word, "!")
+		if slices.ContainsFunc(d, startsWith(expression)) == absent {
+			return -1
+		}
+	}
+	return slices.IndexFunc(d, startsWith(words[0]))
+}
+
+func startsWith(expression string) func(string) bool {
+	return regexp.MustCompile("^(" + expression + ")").MatchString
+}
+
+func TestReferenceListsTheAcceptedDifferences(t *testing.T) {
+	want := "| Difference | Reason |\n| --- | --- |\n"
+	for _, entry := range accepted {
+		want += "| " + entry.name + " | " + entry.reason + " |\n"
+	}
+	if page := must(os.ReadFile("../../../../docs/reference/fleet.md")); !strings.Contains(string(page), want+"\n") {
+		t.Errorf("docs/reference/fleet.md lacks this table:\n%s", want)
+	}
+}
