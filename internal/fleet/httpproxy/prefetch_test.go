@@ -120,6 +120,7 @@ func TestQueuedBodyOfASilentClient(t *testing.T) {
 	for _, mode := range []string{"exceeds the limit", "stays silent", "gets a stream"} {
 		t.Run(mode, func(t *testing.T) {
 			s := newService(t)
+			s.handshake = true
 			s.configure = func(c *fleet.Config[string]) {
 				c.Open = func(context.Context, string, *holder.Lease) (string, error) {
 					time.Sleep(500 * time.Millisecond)

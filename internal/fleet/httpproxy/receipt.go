@@ -17,6 +17,7 @@ import (
 type receipt struct {
 	proof, replica string
 	buffered       bool     // "buffered": the handler has returned
+	streamed       bool     // "streamed": the handler is still running
 	outside        bool     // "outside": the request did not reach Handle
 	length         bool     // "length": the handler set Content-Length itself
 	size           int      // "size=BYTES" of a large buffered body, as a hint
@@ -32,6 +33,9 @@ func (r receipt) String() string {
 	b.WriteString(r.replica)
 	if r.buffered {
 		b.WriteString(" buffered")
+	}
+	if r.streamed {
+		b.WriteString(" streamed")
 	}
 	if r.outside {
 		b.WriteString(" outside")
@@ -59,6 +63,8 @@ func parseReceipt(h http.Header) (r receipt) {
 		switch name, value, _ := strings.Cut(word, "="); name {
 		case "buffered":
 			r.buffered = true
+		case "streamed":
+			r.streamed = true
 		case "outside":
 			r.outside = true
 		case "length":

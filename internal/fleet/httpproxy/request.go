@@ -162,16 +162,20 @@ func (a *attempt) describeClient(h http.Header, e *envelope) {
 
 // negotiateEncoding keeps middleware from rewriting a response on both replicas.
 // Compression is turned off at the owner, and a checksum detects other rewrites.
+// Nor may the owner's middleware decompress a request's body again.
 func (a *attempt) negotiateEncoding(h http.Header, e *envelope) {
 	if a.peer.advert == "" {
 		return
+	}
+	if a.body.decoded {
+		e.replace(h, "Content-Encoding")
 	}
 	wrapped := !a.proxy.Gateway && !fromServer(reflect.TypeOf(a.w))
 	if wrapped {
 		e.add(keyWantSum, quickSum)
 	}
 	transportAddsGzip := !a.peer.managed && first(h, "Accept-Encoding") == ""
-	if wrapped || transportAddsGzip || a.w.Header()["Content-Encoding"] != nil {
+	if wrapped || transportAddsGzip || a.encodes {
 		e.replace(h, "Accept-Encoding", "identity")
 	}
 }

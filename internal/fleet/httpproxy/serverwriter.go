@@ -3,28 +3,48 @@ package httpproxy
 import (
 	"context"
 	"errors"
+	"io"
 	"net/http"
+	"reflect"
 	"sync"
 	"time"
+
+	"example.com/tenure/internal/fleet/link"
 )
 
 // A hiddenWriter sets the deadlines of the server's writer, which middleware without Unwrap hides.
 // A request that has waited would otherwise run after its WriteTimeout, and lose its response.
 type hiddenWriter struct {
+	valve *link.Valve // valve is nil unless the request's body is a valveBody.
+
 	mu      sync.Mutex
 	control *http.ResponseController // control is nil once the request has ended.
 }
 
 type hiddenWriterKey struct{}
 
-// rememberWriter adds w to the request's context until forget is called. It changes the request
-// in place, as a ServeMux does, because outer middleware would not see the pattern of a copy.
+// A valveBody is the body of an HTTP/2 request. Other requests share its connection, so it needs its own valve.
+type valveBody struct {
+	io.ReadCloser
+	valve *link.Valve
+}
+
+func (b *valveBody) Read(p []byte) (int, error) { return b.valve.ReadBelow(b.ReadCloser, p) }
+
+// rememberWriter adds w to the request's context until forget is called, if the fleet may have to extend
+// a timeout or to interrupt an upload. It changes the request in place, as a ServeMux does, because outer
+// middleware would not see the pattern of a copy.
 func rememberWriter(w http.ResponseWriter, r *http.Request) (forget func()) {
 	server, ok := r.Context().Value(http.ServerContextKey).(*http.Server)
-	if !ok || server.ReadTimeout <= 0 && server.WriteTimeout <= 0 {
+	streams := r.ContentLength < 0 || r.ContentLength > mostKept // A forward reads a shorter body before it starts.
+	if !ok || !streams && server.ReadTimeout <= 0 && server.WriteTimeout <= 0 {
 		return func() {}
 	}
 	hidden := &hiddenWriter{control: http.NewResponseController(w)}
+	if r.ProtoMajor == 2 && (streams || server.ReadTimeout > 0 && r.ContentLength > 0) && hasBody(r) && fromServer(reflect.TypeOf(r.Body)) {
+		hidden.valve = link.NewValve()
+		r.Body = &valveBody{r.Body, hidden.valve}
+	}
 	*r = *r.WithContext(context.WithValue(r.Context(), hiddenWriterKey{}, hidden))
 	return func() {
 		hidden.mu.Lock()

@@ -19,8 +19,8 @@ func (a *attempt) unrouted(response *http.Response, got receipt) bool {
 	switch response.StatusCode {
 	case http.StatusNotFound, http.StatusMethodNotAllowed:
 		// Release 0.2.0 does not mark a response that has bypassed Handle. If a response with a length had
-		// come from Handle, however, its receipt would say "buffered" or "length".
-		return bypassed || !got.buffered && !got.length && response.ContentLength > 0
+		// come from Handle, however, its receipt would say "buffered", "streamed" or "length".
+		return bypassed || !got.buffered && !got.streamed && !got.length && response.ContentLength > 0
 	case http.StatusNotImplemented:
 		return bypassed
 	}

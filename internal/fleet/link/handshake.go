@@ -41,8 +41,8 @@ type Local struct {
 	// replica, so they can use its last known address while DNS fails.
 	Dialer *net.Dialer
 
-	// accepted maps the local address of each open connection from a peer, by
-	// pointer, to whether it uses TLS. HTTP and gRPC servers both pass that value
+	// accepted maps the local address of each connection of Listen, by pointer,
+	// to a weak pointer to that Conn. HTTP and gRPC servers both pass that value
 	// to handlers, and neither passes the connection.
 	accepted sync.Map
 	stopped  atomic.Bool // see StoppedListening
@@ -166,20 +166,7 @@ func (l *Local) admit(conn net.Conn) (net.Conn, error) {
 	if err := conn.SetDeadline(time.Time{}); err != nil {
 		return nil, err
 	}
-	peer := &peerConn{Conn: conn, local: l}
-	if addr, ok := conn.LocalAddr().(*net.TCPAddr); ok {
-		peer.addr = *addr
-	}
-	l.accepted.Store(&peer.addr, secure)
-	return peer, nil
-}
-
-// Accepted reports whether the connection with this local address comes from a
-// peer, and whether it uses mutual TLS.
-func (l *Local) Accepted(local net.Addr) (peer, secure bool) {
-	addr, _ := local.(*net.TCPAddr)
-	value, peer := l.accepted.Load(addr)
-	return peer, peer && value.(bool)
+	return l.register(&Conn{Conn: conn, peer: true, secure: secure}), nil
 }
 
 // readWhileMatching reads until it has want, or bytes that differ from want.

@@ -7,7 +7,6 @@ import (
 	"net"
 	"os"
 	"sync"
-	"sync/atomic"
 	"time"
 )
 
@@ -97,65 +96,9 @@ func (l *listener) classify(conn net.Conn) (net.Conn, error) {
 	if err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
 		return nil, err
 	}
-	return &clientConn{Conn: conn, unread: first}, conn.SetReadDeadline(time.Time{})
-}
-
-// A clientConn returns the bytes that classify consumed, then the rest.
-type clientConn struct {
-	net.Conn
-	unread string
-	guard  atomic.Pointer[func() error] // see GuardWrites
-}
-
-// GuardWrites makes a client's connection from [Local.Listen] call check before each write, and close
-// after an error. It returns the connection below. Any other connection is returned unchanged.
-func GuardWrites(conn net.Conn, check func() error) net.Conn {
-	c, ok := conn.(*clientConn)
-	if !ok {
-		return conn
-	}
-	c.guard.Store(&check)
-	return c.Conn
-}
-
-func (c *clientConn) Write(p []byte) (int, error) {
-	if check := c.guard.Load(); check != nil {
-		if err := (*check)(); err != nil {
-			_ = c.Close() // a later write must not continue the stream
-			return 0, err
-		}
-	}
-	return c.Conn.Write(p)
-}
-
-func (c *clientConn) Read(p []byte) (int, error) {
-	if c.unread == "" {
-		return c.Conn.Read(p)
-	}
-	n := copy(p, c.unread)
-	c.unread = c.unread[n:]
-	return n, nil
-}
-
-// ReadFrom keeps sendfile available to net/http.
-func (c *clientConn) ReadFrom(r io.Reader) (int64, error) { return io.Copy(c.Conn, r) }
-
-func (c *clientConn) CloseWrite() error { return CloseWrite(c.Conn) }
-
-// A peerConn is registered in Local.accepted while it is open.
-type peerConn struct {
-	net.Conn
-	local *Local
-	addr  net.TCPAddr
-}
-
-func (c *peerConn) LocalAddr() net.Addr { return &c.addr }
-
-func (c *peerConn) CloseWrite() error { return CloseWrite(c.Conn) }
-
-func (c *peerConn) Close() error {
-	c.local.accepted.Delete(&c.addr)
-	return c.Conn.Close()
+	client := &Conn{Conn: conn}
+	client.in.unread = []byte(first)
+	return l.local.register(client), conn.SetReadDeadline(time.Time{})
 }
 
 // CloseWrite closes the sending half of a connection that supports it.
