@@ -114,8 +114,8 @@ func TestQueuedBodyStaysWhole(t *testing.T) {
 	}
 }
 
-// The client is silent until the handler runs, so the read ahead is still pending. If its bytes then
-// exceed the limit, MaxBytesReader sets a header on that goroutine, and Go aborts on a shared map.
+// The client is silent until the handler runs, so the read ahead is still pending. It must not pass through
+// MaxBytesReader, which sets a header when the bytes exceed its limit. Go aborts on a shared map.
 func TestQueuedBodyOfASilentClient(t *testing.T) {
 	for _, mode := range []string{"exceeds the limit", "stays silent", "gets a stream"} {
 		t.Run(mode, func(t *testing.T) {

@@ -3,6 +3,7 @@ package httpproxy
 import (
 	"context"
 	"net/http"
+	"slices"
 	"time"
 
 	"example.com/tenure"
@@ -17,7 +18,7 @@ import (
 // guard makes the functions of this file cover a replay that reads through middleware.
 func (x *Exchange) guard(b *replay) {
 	b.valve = x.valve()
-	x.guarded = append(x.guarded, b)
+	x.guarded = slices.Insert(x.guarded, 0, b) // A forward's replay may read from a wait's, so it must pause first.
 }
 
 // valve returns the valve below all middleware, or nil. Fleet.Listener provides it for HTTP/1, and Fleet.Wrap

@@ -65,7 +65,7 @@ var accepted = []struct {
 	{"The response is buffered", "Until a part has been sent, a status that follows a `Write` still counts, and a panic drops what the handler has written.", []pattern{
 		{`status: fleet "500", plain "200"`, `do=error do=(write|rows|copy)`},
 		{`status: fleet "500"|body|header`, `do=panic out=recover`},
-		{`status: fleet "broken", plain "200"`, `do=panic method=HEAD`},
+		{`status: fleet "(broken|503)", plain "200"`, `do=panic method=HEAD`},
 	}},
 	{"A response's framing can change", "A buffered or forwarded response may gain or lose `Content-Length`, and gain a trailer that `net/http` would drop.", []pattern{
 		{`length|trailer: fleet "map\[Late:\[2`, `do=(trailer|declare)`},
