@@ -31,8 +31,10 @@ var accepted = []struct {
 		{`runs: fleet ""|status: fleet "(413|broken)"|read: fleet "failed`, `out=maxbytes body` + forwards},
 		{`runs: fleet ""|status: fleet "(broken|500)"`, `out=fragile body=\d{5}` + forwards},
 	}},
-	{"A forward can wait for the body", "It first reads 1 MiB of a wrapped body of known length, because middleware may have changed that length, and the first bytes of any body of up to 4 KiB.", []pattern{
+	{"A forward can wait for the body", "It first reads 1 MiB of a wrapped body of known length, because middleware may have changed that length, and the first bytes of any body of up to 4 KiB. On the owner, closing a body can wait for its end.", []pattern{
 		{`start|runs: fleet "", plain "run"`, slow + ` !frame` + wraps + forwards},
+		{`status: fleet "503"`, `send=(stall|duplex) !frame wait=move` + wraps},
+		{`end`, `do=close ` + slow + forwards},
 		{`start`, slow + ` !frame body=\d{1,4}$` + forwards},
 	}},
 	{"Status 100 comes early", "A forward needs the body before the handler reads it. So does a waiting request without `Fleet.Listener`, after 250 ms.", []pattern{
@@ -41,12 +43,14 @@ var accepted = []struct {
 	}},
 	{"A broken hop becomes 503", "The forwarding replica cannot know why the owner has closed the connection. It sends a read once more.", []pattern{
 		{`status: fleet "503", plain "broken"`, `do=panic|(in|out)=fragile|server=writetimeout` + forwards},
+		{`log: fleet "1", plain "0"`, `do=panic|in=fragile out=recover out=log` + forwards},
 		{`runs: fleet "run run", plain "run"`, `do=panic|server=writetimeout method` + forwards},
 	}},
-	{"Timeouts count differently", "They start again after a wait and on the owner, and bytes that were read ahead stay readable. A wait does not help middleware that reads the body before it.", []pattern{
-		{`runs: fleet ""|status: fleet "broken"`, `server send=(stall|duplex) out=signature wait`},
+	{"Timeouts count differently", "They start again on the owner, and after a wait of more than 25% of the timeout. A shorter wait counts toward them. Bytes that were read ahead stay readable. Middleware that reads the body before `Handle` has only the usual time.", []pattern{
+		{`runs: fleet ""|status: fleet "broken"`, `server send=(stall|duplex) out=signature via|wait`},
+		{`status: fleet "(broken|503)"`, `server=writetimeout wait=queue do=work`},
 		{`status: fleet "\d+", plain "(broken|422|403|415)"`, `server via|wait`},
-		{`status: fleet "\d+", plain "503"`, `server=readtimeout in=timeout via|wait`},
+		{`status: fleet "\d+", plain "503"`, `server=readtimeout (in|out)=timeout via|wait`},
 	}},
 	{"A stream does not wait for an unread body", "Over HTTP/1, the replica closes the connection after the response instead.", []pattern{
 		{`flushed|status: fleet "\d+", plain "broken"`, slow + ` !proto do=(flush|(write|rows|copy|file):(104857[567]|13107..)$)`},
@@ -59,23 +63,24 @@ var accepted = []struct {
 	}},
 	{"An abandoned write can run", "The replica cannot [read every body ahead](#queued-requests).", []pattern{
 		{`runs: fleet "run", plain ""`, `client=leaves wait body=(104857[567]|13107..)$`},
-		{`runs: fleet "run", plain ""`, `frame=trailer client=leaves wait fleet=bare`},
+		{`runs: fleet "run", plain ""`, `frame=trailer|out=(maxbytes|fragile) client=leaves wait fleet=bare`},
 		{`runs: fleet "run", plain ""`, `fleet=bare client=leaves wait via expect|out=(hide|timeout|signature)`},
 	}},
 	{"The response is buffered", "Until a part has been sent, a status that follows a `Write` still counts, and a panic drops what the handler has written.", []pattern{
 		{`status: fleet "500", plain "200"`, `do=error do=(write|rows|copy)`},
 		{`status: fleet "500"|body|header`, `do=panic out=recover`},
-		{`status: fleet "(broken|503)", plain "200"`, `do=panic method=HEAD`},
+		{`status: fleet "(broken|503)", plain "\d+"`, `do=panic method=HEAD do=(write|rows|copy)`},
 	}},
-	{"A response's framing can change", "A buffered or forwarded response may gain or lose `Content-Length`, and gain a trailer that `net/http` would drop.", []pattern{
+	{"A response's framing can change", "A buffered or forwarded response may gain or lose `Content-Length`, and with it a trailer.", []pattern{
 		{`length|trailer: fleet "map\[Late:\[2`, `do=(trailer|declare)`},
+		{`trailer`, `do=file proto=2|out=compress do=(declare|trailer)` + forwards},
 		{`length|flushed`, `method=HEAD proto=2` + forwards},
 		{`length: fleet "0", plain "-1"`, `do=flush proto=2` + forwards},
 	}},
-	{"The hop uses HTTP/1", "A client of HTTP/2 therefore loses the `Content-Type` of a 304, and the trailers of a response that has a length or no body. Its response can wait for an unread body, and `ReadTimeout` applies to bytes that have arrived.", []pattern{
+	{"The hop uses HTTP/1", "A client of HTTP/2 therefore loses the `Content-Type` of a 304, and the trailers of a 204 or 304. Its response can wait for an unread body, and the timeouts of the owner act as they do over HTTP/1.", []pattern{
 		{`header|trailer`, `do=status:[23]04 proto=2 do=(type|declare|trailer)` + forwards},
-		{`trailer`, `do=file proto=2 do=(declare|trailer)` + forwards},
-		{`status: fleet "422"`, `server=readtimeout proto=2 do=work` + forwards},
+		{`status: fleet "(422|503|403|415)"`, `server=readtimeout proto=2 do=work` + forwards},
+		{`status: fleet "503"|runs: fleet "run", plain ""`, `server=writetimeout proto=2 send=(stall|duplex)` + forwards},
 		{`end|flushed`, slow + ` proto=2` + forwards},
 	}},
 	{"Middleware without `Unwrap` hides the server", "A `Flush` fails but fixes the status, and a forward can lose trailers. Without `Fleet.Wrap`, the fleet cannot extend timeouts either.", []pattern{

@@ -80,14 +80,14 @@ func isAccepted(d draw, found difference) bool {
 	return name != ""
 }
 
-// isHarmless reports whether the fleet is earlier than one server or only slightly later, or has cancelled less.
+// isHarmless reports whether the fleet is earlier than one server or only slightly later, or has spared a later failure.
 func isHarmless(field, got, want string) bool {
 	switch field {
 	case "start", "end":
 		at, err := time.ParseDuration(got)
 		due, _ := time.ParseDuration(want)
 		return err == nil && at < due+lateness
-	case "after":
+	case "after", "next":
 		return got == ""
 	}
 	return false
@@ -120,7 +120,7 @@ func TestDraws(t *testing.T) {
 		count = 1000
 	}
 	for seed := *firstSeed; seed < *firstSeed+count; seed++ {
-		d := append(strings.Fields(*always), newDraw(seed)...)
+		d := newDraw(seed).with(strings.Fields(*always))
 		counts[check(t, seed, d)]++
 	}
 	for _, name := range slices.Sorted(maps.Keys(counts)) {

@@ -40,6 +40,14 @@ func (d draw) String() string        { return strings.Join(d, " ") }
 // uses reports whether some middleware runs, around Handle or inside it.
 func (d draw) uses(name string) bool { return d.has("out="+name) || d.has("in="+name) }
 
+// with adds words. They replace the words of the same key, except for middleware and the handler's steps.
+func (d draw) with(words draw) draw {
+	return slices.Concat(words, slices.DeleteFunc(d, func(word string) bool {
+		key, _, _ := strings.Cut(word, "=")
+		return key != "out" && key != "in" && key != "do" && words.get(key) != ""
+	}))
+}
+
 // split parses a value of the form NAME:NUMBER.
 func split(value string) (name string, n int) {
 	name, number, _ := strings.Cut(value, ":")

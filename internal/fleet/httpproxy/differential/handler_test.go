@@ -68,7 +68,7 @@ func (w *world) script(rw http.ResponseWriter, r *http.Request) {
 		case "header":
 			rw.Header().Add("Set-Cookie", "a=1")
 		case "outerheader":
-			if outer, ok := r.Context().Value(outerKey{}).(http.ResponseWriter); ok {
+			if outer, ok := r.Context().Value(outerKey{}).(http.ResponseWriter); ok && !w.uses("timeout") { // That would be a race.
 				outer.Header().Add("Set-Cookie", "session=1")
 			}
 		case "unset":

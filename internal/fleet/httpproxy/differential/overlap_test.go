@@ -101,8 +101,9 @@ func (m *monitor) update(change func()) {
 	change()
 }
 
+// report ignores a read for which the handler is waiting. Behind an http.TimeoutHandler, that can outlast Handle.
 func (m *monitor) report(overlaps bool, what string) {
-	if overlaps {
+	if overlaps && m.handlerReads == 0 {
 		m.world.noteOnce("overlap", what)
 	}
 }
@@ -129,7 +130,7 @@ func (b bufferedBody) WriteTo(w io.Writer) (int64, error) { return io.Copy(w, b.
 func (m *monitor) work() {
 	check := func() {
 		m.report(m.returned, "a read outlasts Handle")
-		m.report(m.handling && m.handlerReads == 0, "a read runs with the handler")
+		m.report(m.handling, "a read runs with the handler")
 		m.report(m.headerUses > 0, "a read runs with a use of the header")
 	}
 	m.update(check)
