@@ -61,16 +61,14 @@ func (x *Exchange) AwaitReady(ctx context.Context, deadline time.Time) error {
 	return nil
 }
 
-// pauseUpload lets a forward use the response's header until resumeUpload. It returns false if ctx is
-// cancelled first. Without a valve it does nothing, because a full-duplex client may send no more bytes until
-// it has the header.
-func (x *Exchange) pauseUpload(ctx context.Context) bool {
+// pauseUpload lets a forward use the response's header until resumeUpload. Without a valve it does nothing,
+// because a full-duplex client may send no more bytes until it has the header.
+func (x *Exchange) pauseUpload() {
 	for _, b := range x.guarded {
-		if b.valve != nil && !x.pause(ctx, b) {
-			return false
+		if b.valve != nil {
+			x.pause(context.Background(), b)
 		}
 	}
-	return true
 }
 
 func (x *Exchange) pause(ctx context.Context, b *replay) bool {
