@@ -35,7 +35,7 @@ var accepted = []struct {
 		{`start|runs: fleet "", plain "run"`, slow + ` !frame` + wraps + forwards},
 		{`status: fleet "503"`, `send=(stall|duplex) !frame wait=move` + wraps},
 		{`end`, `do=close ` + slow + forwards},
-		{`start`, slow + ` !frame body=\d{1,4}$` + forwards},
+		{`start|runs: fleet "", plain "run"`, slow + ` !frame body=\d{1,4}$` + forwards},
 	}},
 	{"Status 100 comes early", "A forward needs the body before the handler reads it. So does a waiting request without `Fleet.Listener`, after 250 ms.", []pattern{
 		{`continue: fleet "100", plain ""`, `expect` + forwards},
@@ -47,7 +47,7 @@ var accepted = []struct {
 		{`runs: fleet "run run", plain "run"`, `do=panic|server=writetimeout method` + forwards},
 	}},
 	{"Timeouts count differently", "They start again on the owner, and after a wait of more than 25% of the timeout. A shorter wait counts toward them. Bytes that were read ahead stay readable. Middleware that reads the body before `Handle` has only the usual time.", []pattern{
-		{`runs: fleet ""|status: fleet "broken"`, `server send=(stall|duplex) out=signature via|wait`},
+		{`runs: fleet ""|status: fleet "(broken|503)"`, `server send=(stall|duplex) out=(signature|gunzip|inflate) via|wait`},
 		{`status: fleet "(broken|503)"`, `server=writetimeout wait=queue do=work`},
 		{`status: fleet "\d+", plain "(broken|422|403|415)"`, `server via|wait`},
 		{`status: fleet "\d+", plain "503"`, `server=readtimeout (in|out)=timeout via|wait`},
@@ -77,8 +77,10 @@ var accepted = []struct {
 		{`length|flushed`, `method=HEAD proto=2` + forwards},
 		{`length: fleet "0", plain "-1"`, `do=flush proto=2` + forwards},
 	}},
-	{"The hop uses HTTP/1", "A client of HTTP/2 therefore loses the `Content-Type` of a 304, and the trailers of a 204 or 304. Its response can wait for an unread body, and the timeouts of the owner act as they do over HTTP/1.", []pattern{
+	{"The hop uses HTTP/1", "A client of HTTP/2 therefore loses the `Content-Type` of a 304, and whatever follows the header of a response without a body. Its response can wait for an unread body, and the timeouts of the owner act as they do over HTTP/1.", []pattern{
 		{`header|trailer`, `do=status:[23]04 proto=2 do=(type|declare|trailer)` + forwards},
+		{`status: fleet "\d+", plain "broken"`, `do=panic do=flush do=status:[23]04|method=HEAD proto=2` + forwards},
+		{`after|context`, `server=readtimeout proto=2 send=(stall|duplex)` + forwards},
 		{`status: fleet "(422|503|403|415)"`, `server=readtimeout proto=2 do=work` + forwards},
 		{`status: fleet "503"|runs: fleet "run", plain ""`, `server=writetimeout proto=2 send=(stall|duplex)` + forwards},
 		{`end|flushed`, slow + ` proto=2` + forwards},

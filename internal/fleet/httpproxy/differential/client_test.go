@@ -231,7 +231,7 @@ type queuedConn struct {
 }
 
 func newQueuedConn(ctx context.Context, conn net.Conn) queuedConn {
-	c := queuedConn{conn, make(chan []byte, 1024)}
+	c := queuedConn{conn, make(chan []byte, 4096)}
 	go func() {
 		for {
 			select {
@@ -246,6 +246,10 @@ func newQueuedConn(ctx context.Context, conn net.Conn) queuedConn {
 }
 
 func (c queuedConn) Write(p []byte) (int, error) {
-	c.queue <- bytes.Clone(p)
-	return len(p), nil
+	select {
+	case c.queue <- bytes.Clone(p):
+		return len(p), nil
+	default:
+		return 0, io.ErrShortWrite // No request has that many records.
+	}
 }

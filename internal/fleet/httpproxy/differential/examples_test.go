@@ -14,6 +14,8 @@ var examples = map[string][]string{
 		"via=other body=2000 frame=chunked send=stall out=otel do=status:103 do=read",
 		"via=other body=2000 frame=chunked send=stall out=otel do=duplex do=flush do=read do=trailer",
 		"wait=move fleet=bare body=2000 frame=chunked send=trickle out=otel do=read",
+		"via=other body=2000 expect=100 send=trickle do=status:103 do=read",
+		"via=other fleet=bare body=2000 expect=100 send=trickle do=status:103 do=read",
 		"wait=open body=100 send=stall out=headers out=otel do=outerheader",
 	},
 	"no read runs with the handler": {

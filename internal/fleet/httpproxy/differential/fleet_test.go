@@ -87,7 +87,13 @@ func (w *world) startFleet() string {
 
 // join starts a replica. The client contacts the one that via names.
 func (w *world) join(name string, cluster fleet.Cluster, via string) (*fleet.Fleet[int], *http.Server) {
-	dial := func(ctx context.Context, _, addr string) (net.Conn, error) { return w.host.Dial(ctx, addr) }
+	dial := func(ctx context.Context, _, addr string) (net.Conn, error) {
+		conn, err := w.host.Dial(ctx, addr)
+		if err != nil || !w.has("tls=mutual") {
+			return conn, err
+		}
+		return newQueuedConn(w.t.Context(), conn), nil
+	}
 	cfg := fleet.Config[int]{
 		Name: "svc", Cluster: cluster, Replica: name, Addr: name + ":80", Clock: tenure.MonotonicClock(), Logger: hclog.NewNullLogger(),
 		Transport: &http.Transport{DialContext: dial}, Tenants: fleet.OnDemand(fleet.Demand{Idle: time.Hour}),
