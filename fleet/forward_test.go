@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -13,6 +14,16 @@ import (
 	"example.com/tenure/fleet"
 	"example.com/tenure/internal/wire/wiretest"
 )
+
+// An uploadRecorder lets Handle interrupt its read of an unfinished body, as a server's writer does.
+type uploadRecorder struct {
+	*httptest.ResponseRecorder
+	client *io.PipeWriter
+}
+
+func (r uploadRecorder) SetReadDeadline(time.Time) error {
+	return r.client.CloseWithError(os.ErrDeadlineExceeded)
+}
 
 // The HTTP/2 transport waits for a blocked Read of the request body before it ends a stream.
 func TestUnfinishedUploadOverHTTP2(t *testing.T) {
@@ -57,7 +68,7 @@ func TestUnfinishedUploadOverHTTP2(t *testing.T) {
 				rest, client := io.Pipe()
 				defer client.Close()
 				defer time.AfterFunc(time.Minute, func() { client.Close() }).Stop()
-				start, response := time.Now(), httptest.NewRecorder()
+				start, response := time.Now(), uploadRecorder{httptest.NewRecorder(), client}
 				entry.mux.ServeHTTP(response, httptest.NewRequest("POST", "/upload/"+w.names[0], io.MultiReader(strings.NewReader("x"), rest)))
 				if took := time.Since(start); response.Code != c.want || took > time.Second {
 					t.Errorf("got %d %s after %v of virtual time", response.Code, response.Body, took)

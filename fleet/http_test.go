@@ -296,7 +296,7 @@ func answerBeforeTheRest(t *testing.T) {
 		}
 		body, client := io.Pipe()
 		go io.WriteString(client, "hello")
-		recorder := httptest.NewRecorder()
+		recorder := uploadRecorder{httptest.NewRecorder(), client}
 		to.mux.ServeHTTP(recorder, httptest.NewRequest("POST", "/talk", body))
 		if recorder.Code != 200 || recorder.Body.String() != "hello" {
 			t.Errorf("%d %s", recorder.Code, recorder.Body)
