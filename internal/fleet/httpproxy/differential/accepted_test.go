@@ -32,7 +32,7 @@ var accepted = []struct {
 		{`runs: fleet ""|status: fleet "(broken|500)"`, `out=fragile body=\d{5}` + forwards},
 	}},
 	{"A forward can wait for the body", "It first reads 1 MiB of a wrapped body of known length, because middleware may have changed that length, and the first bytes of any body of up to 4 KiB. On the owner, closing a body can wait for its end.", []pattern{
-		{`start|runs: fleet "", plain "run"`, slow + ` !frame` + wraps + forwards},
+		{`start|end|runs: fleet "", plain "run"`, slow + ` !frame` + wraps + forwards},
 		{`status: fleet "503"`, `send=(stall|duplex) !frame wait=move` + wraps},
 		{`end`, `do=close ` + slow + forwards},
 		{`start|runs: fleet "", plain "run"`, slow + ` !frame body=\d{1,4}$` + forwards},
@@ -58,8 +58,9 @@ var accepted = []struct {
 	{"A move cancels a request after 15 s", "The tenant must close. See [long requests](#long-requests).", []pattern{
 		{`status: fleet "(503|broken)"|runs: fleet "run run"|context`, `wait=later do=work:16100|send=(stall|duplex)`},
 	}},
-	{"A move can refuse a buffered upload", "If middleware has read more than 1 MiB on the old owner, the body cannot be sent again, and the client gets 503.", []pattern{
+	{"A move can refuse a buffered upload", "If middleware on the old owner reads more than 1 MiB, or 512 KiB of a body of unknown length, the client can get 503.", []pattern{
 		{`runs: fleet "", plain "run"`, `out=signature body=(104857[567]|13107..)$ wait=move via`},
+		{`runs: fleet "", plain "run"`, `out=signature body=52428[789]$ frame wait=move via` + wraps},
 	}},
 	{"An abandoned write can run", "The replica cannot [read every body ahead](#queued-requests).", []pattern{
 		{`runs: fleet "run", plain ""`, `client=leaves wait body=(104857[567]|13107..)$`},
@@ -68,12 +69,13 @@ var accepted = []struct {
 	}},
 	{"The response is buffered", "Until a part has been sent, a status that follows a `Write` still counts, and a panic drops what the handler has written.", []pattern{
 		{`status: fleet "500", plain "200"`, `do=error do=(write|rows|copy)`},
-		{`status: fleet "500"|body|header`, `do=panic out=recover`},
+		{`status: fleet "500"|body|header`, `do=panic (in|out)=recover`},
 		{`status: fleet "(broken|503)", plain "\d+"`, `do=panic method=HEAD do=(write|rows|copy)`},
 	}},
-	{"A response's framing can change", "A buffered or forwarded response may gain or lose `Content-Length`, and with it a trailer.", []pattern{
+	{"A response's framing can change", "A buffered or forwarded response may gain or lose `Content-Length`, and with it a trailer. The trailer of an empty body can arrive as a header.", []pattern{
 		{`length|trailer: fleet "map\[Late:\[2`, `do=(trailer|declare)`},
 		{`trailer`, `do=file proto=2|out=compress do=(declare|trailer)` + forwards},
+		{`header: fleet "map\[.*Sum:\[1\]`, `do=declare do=(write|rows|copy):0$`},
 		{`length|flushed`, `method=HEAD proto=2` + forwards},
 		{`length: fleet "0", plain "-1"`, `do=flush proto=2` + forwards},
 	}},
@@ -85,8 +87,9 @@ var accepted = []struct {
 		{`status: fleet "503"|runs: fleet "run", plain ""`, `server=writetimeout proto=2 send=(stall|duplex)` + forwards},
 		{`end|flushed`, slow + ` proto=2` + forwards},
 	}},
-	{"Middleware without `Unwrap` hides the server", "A `Flush` fails but fixes the status, and a forward can lose trailers. Without `Fleet.Wrap`, the fleet cannot extend timeouts either.", []pattern{
+	{"Middleware without `Unwrap` hides the server", "A `Flush` fails but fixes the status, `SetReadDeadline` can report success after a wait, and a forward can lose trailers. Without `Fleet.Wrap`, the fleet cannot extend timeouts either.", []pattern{
 		{`status: fleet "200", plain "500"`, `do=flush do=error ` + hides},
+		{`calls: fleet "[^"]*readby <nil>`, `do=readby wait ` + hides},
 		{`trailer`, `do=(trailer|declare) ` + hides + forwards},
 		{`runs: fleet ""|status: fleet "(broken|400)"`, `server fleet=(bare|nowrap) ` + hides + ` via|wait`},
 	}},
