@@ -36,8 +36,11 @@ func (b *valveBody) Read(p []byte) (int, error) { return b.valve.ReadBelow(b.Rea
 // middleware would not see the pattern of a copy.
 func rememberWriter(w http.ResponseWriter, r *http.Request) (forget func()) {
 	server, ok := r.Context().Value(http.ServerContextKey).(*http.Server)
-	streams := r.ContentLength < 0 || r.ContentLength > mostKept // A forward reads a shorter body before it starts.
-	if !ok || !streams && server.ReadTimeout <= 0 && server.WriteTimeout <= 0 {
+	// A forward reads a shorter body before it starts, unless middleware expands that body.
+	streams := r.ContentLength < 0 || r.ContentLength > mostKept || r.Header["Content-Encoding"] != nil
+	// Under an h2c handler, every stream inherits this request's context, and must not set the shared connection's deadlines.
+	switchesToHTTP2 := r.Method == "PRI" || r.Header["Http2-Settings"] != nil
+	if !ok || switchesToHTTP2 || !streams && server.ReadTimeout <= 0 && server.WriteTimeout <= 0 {
 		return func() {}
 	}
 	hidden := &hiddenWriter{control: http.NewResponseController(w)}

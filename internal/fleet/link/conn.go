@@ -1,13 +1,14 @@
 package link
 
 import (
+	"cmp"
 	"errors"
 	"io"
 	"net"
 	"os"
 	"runtime"
-	"sync"
 	"sync/atomic"
+	"time"
 	"weak"
 )
 
@@ -18,6 +19,8 @@ type Conn struct {
 	in    inbox
 	addr  net.Addr                     // addr is a pointer that identifies the connection.
 	guard atomic.Pointer[func() error] // see GuardWrites
+
+	writeDeadline time.Time // The inbox's lock guards this field.
 
 	peer   bool // The other end is a member of the fleet.
 	secure bool // That member uses mutual TLS.
@@ -32,6 +35,8 @@ func (l *Local) register(c *Conn) *Conn {
 	c.in.source = c.Conn
 	c.in.changed.L = &c.in.mu
 	switch addr := c.Conn.LocalAddr().(type) {
+	case nil:
+		c.addr = new(net.TCPAddr)
 	case *net.TCPAddr:
 		c.addr = copyOf(addr)
 	case *net.UnixAddr:
@@ -84,9 +89,44 @@ func (c *Conn) Read(p []byte) (int, error) { return c.valve.ReadBelow(&c.in, p) 
 func (c *Conn) IsReading() bool { return c.in.readers.Load() > 0 }
 
 // ReadAhead makes one read into piece, and keeps its bytes for Read. It returns how many bytes are kept in
-// all. It needs no interruption, because it obeys the deadlines of Read, which gets its bytes immediately.
-// Read also meets the same error again.
+// all. It needs no interruption, because Read gets its bytes immediately, and meets the same error again.
+// The read deadline applies only while a Read is waiting, so that a disconnect is noticed after that deadline too.
 func (c *Conn) ReadAhead(piece []byte) (kept int, err error) { return c.in.fill(piece) }
+
+// SetDeadline sets both deadlines.
+func (c *Conn) SetDeadline(t time.Time) error {
+	return cmp.Or(c.SetReadDeadline(t), c.SetWriteDeadline(t))
+}
+
+// SetReadDeadline remembers the deadline for [Conn.ReadDeadline].
+func (c *Conn) SetReadDeadline(t time.Time) error {
+	c.in.mu.Lock()
+	defer c.in.mu.Unlock()
+	c.in.deadline = t
+	return c.in.applyDeadline()
+}
+
+// SetWriteDeadline remembers the deadline for [Conn.WriteDeadline].
+func (c *Conn) SetWriteDeadline(t time.Time) error {
+	c.in.mu.Lock()
+	defer c.in.mu.Unlock()
+	c.writeDeadline = t
+	return c.Conn.SetWriteDeadline(t)
+}
+
+// ReadDeadline returns the read deadline that was set last.
+func (c *Conn) ReadDeadline() time.Time {
+	c.in.mu.Lock()
+	defer c.in.mu.Unlock()
+	return c.in.deadline
+}
+
+// WriteDeadline returns the write deadline that was set last.
+func (c *Conn) WriteDeadline() time.Time {
+	c.in.mu.Lock()
+	defer c.in.mu.Unlock()
+	return c.writeDeadline
+}
 
 // IsDisconnect reports whether an error of [Conn.ReadAhead] means that the other end has gone.
 func IsDisconnect(err error) bool { return err != nil && !errors.Is(err, os.ErrDeadlineExceeded) }
@@ -118,56 +158,3 @@ func (c *Conn) ReadFrom(r io.Reader) (int64, error) { return io.Copy(c.Conn, r) 
 
 // CloseWrite closes the sending half of the connection, if it supports that.
 func (c *Conn) CloseWrite() error { return CloseWrite(c.Conn) }
-
-// An inbox lets two goroutines take turns at one source: one reads ahead, and the other consumes.
-type inbox struct {
-	source  io.Reader
-	readers atomic.Int32 // This many calls of Read are running.
-
-	mu      sync.Mutex
-	changed sync.Cond
-	busy    bool // A read of source is running.
-	unread  []byte
-}
-
-func (in *inbox) Read(p []byte) (int, error) {
-	in.readers.Add(1)
-	defer in.readers.Add(-1)
-	in.mu.Lock()
-	defer in.mu.Unlock()
-	for in.busy && len(in.unread) == 0 {
-		in.changed.Wait()
-	}
-	if len(in.unread) == 0 {
-		return in.readSource(p)
-	}
-	n := copy(p, in.unread)
-	in.unread = in.unread[n:]
-	if len(in.unread) == 0 {
-		in.unread = nil
-	}
-	return n, nil
-}
-
-func (in *inbox) fill(piece []byte) (kept int, err error) {
-	in.mu.Lock()
-	defer in.mu.Unlock()
-	for in.busy {
-		in.changed.Wait()
-	}
-	n, err := in.readSource(piece)
-	in.unread = append(in.unread, piece[:n]...)
-	return len(in.unread), err
-}
-
-// readSource releases the lock during the read. The caller must hold it.
-func (in *inbox) readSource(p []byte) (int, error) {
-	in.busy = true
-	in.mu.Unlock()
-	defer func() {
-		in.mu.Lock()
-		in.busy = false
-		in.changed.Broadcast()
-	}()
-	return in.source.Read(p)
-}

@@ -46,7 +46,7 @@ var accepted = []struct {
 		{`log: fleet "1", plain "0"`, `do=panic|in=fragile out=recover out=log` + forwards},
 		{`runs: fleet "run run", plain "run"`, `do=panic|server=writetimeout method` + forwards},
 	}},
-	{"Timeouts count differently", "They start again on the owner, and after a wait of more than 25% of the timeout. A shorter wait counts toward them. Bytes that were read ahead stay readable. Middleware that reads the body before `Handle` has only the usual time.", []pattern{
+	{"Timeouts count differently", "They start again on the owner, and after a wait of more than 25% of the timeout. A shorter wait counts toward them. Bytes that were read ahead stay readable. Middleware that reads the body before `Handle` has only the usual time. Over HTTP/2 or without `Fleet.Listener`, the new start replaces a deadline that middleware has set, so set it inside `Handle`.", []pattern{
 		{`runs: fleet ""|status: fleet "(broken|503)"`, `server send=(stall|duplex) out=(signature|gunzip|inflate) via|wait`},
 		{`status: fleet "(broken|503)"`, `server=writetimeout wait=queue do=work`},
 		{`status: fleet "\d+", plain "(broken|422|403|415)"`, `server via|wait`},
@@ -63,7 +63,8 @@ var accepted = []struct {
 		{`runs: fleet "", plain "run"`, `out=signature body=52428[789]$ frame wait=move via` + wraps},
 	}},
 	{"An abandoned write can run", "The replica cannot [read every body ahead](#queued-requests).", []pattern{
-		{`runs: fleet "run", plain ""`, `client=leaves wait body=(104857[567]|13107..)$`},
+		{`runs: fleet "run", plain ""`, `client=leaves wait !proto body=(1048577|13107..)$`},
+		{`runs: fleet "run", plain ""`, `encoding client=leaves wait !proto body=104857[56]$`},
 		{`runs: fleet "run", plain ""`, `frame=trailer|out=(maxbytes|fragile) client=leaves wait fleet=bare`},
 		{`runs: fleet "run", plain ""`, `fleet=bare client=leaves wait via expect|out=(hide|timeout|signature)`},
 	}},
@@ -102,8 +103,9 @@ var accepted = []struct {
 		{`overlap: fleet "a read runs with a use of the header\.",`, `fleet=nowrap proto=2 body` + forwards},
 	}},
 	{"A pending read must end with `Handle`", "Over HTTP/1, its interruption cancels the request's context. If it cannot be interrupted, the response waits for the client's next bytes.", []pattern{
-		{`after`, slow + ` out=audit via|wait` + wraps},
-		{`end`, slow + ` ` + hides + ` via|wait` + wraps},
+		{`after`, slow + ` out=audit fleet=bare|via|wait=(move|later|crash)` + wraps},
+		{`end`, slow + ` ` + hides + ` fleet=(bare|nowrap) via|wait` + wraps},
+		{`end`, slow + ` out=(timeout|deadline) !proto ` + hides + forwards + wraps},
 	}},
 }
 

@@ -1,6 +1,9 @@
 package differential_test
 
-import "testing"
+import (
+	"strings"
+	"testing"
+)
 
 // These draws must be equal, although a pattern of the accepted list may match a difference in them.
 var examples = map[string][]string{
@@ -13,6 +16,8 @@ var examples = map[string][]string{
 	"no read runs with the header": {
 		"via=other body=2000 frame=chunked send=stall out=otel do=status:103 do=read",
 		"via=other body=2000 frame=chunked send=stall out=otel do=duplex do=flush do=read do=trailer",
+		"via=other body=2000 frame=chunked send=stall out=otel do=duplex do=flush do=work:100 do=write:100 do=flush do=read",
+		"via=other proto=2 body=300000 encoding=gzip send=stall out=gunzip out=unsized do=flush do=read",
 		"wait=move fleet=bare body=2000 frame=chunked send=trickle out=otel do=read",
 		"via=other body=2000 expect=100 send=trickle do=status:103 do=read",
 		"via=other fleet=bare body=2000 expect=100 send=trickle do=status:103 do=read",
@@ -37,6 +42,8 @@ var examples = map[string][]string{
 		"wait=crash fleet=bare body=20000 frame=chunked client=leaves out=otel do=read",
 		"wait=open tls=client body=1048576 client=leaves do=read",
 		"wait=open via=other tls=mutual body=20000 client=leaves do=read",
+		"wait=open body=100 client=leaves out=deadlines:300 do=read",
+		"wait=open tls=client body=20000 client=leaves out=deadlines:300 do=read",
 		"wait=queue body=20000 frame=trailer client=leaves do=read",
 		"wait=queue fleet=bare body=20000 client=leaves do=read",
 		"wait=move via=other body=700000 frame=chunked client=leaves do=read",
@@ -57,6 +64,9 @@ var examples = map[string][]string{
 	},
 	"a wait uses up no timeout, and lifts none": {
 		"wait=open server=writetimeout do=work:2100 do=status:201",
+		"wait=open server=writetimeout out=deadlines:60000 do=work:16100 do=status:201",
+		"wait=open server=readtimeout body=2000 send=stall out=deadlines:60000 do=read",
+		"wait=open body=2000 send=stall out=deadlines:300 do=read",
 		"wait=open server=readtimeout body=2000 send=stall out=otel do=read",
 		"wait=open server=readtimeout body=2000 out=signature do=work:16100 do=query",
 	},
@@ -79,5 +89,14 @@ func TestExamples(t *testing.T) {
 				wantEqual(t, words)
 			}
 		})
+	}
+}
+
+// An overloaded replica would otherwise pay for a handshake after each request that has waited.
+func TestWaitKeepsTheConnectionOfACompleteRequest(t *testing.T) {
+	for _, words := range []string{"wait=open body=100", "wait=queue body=100 out=otel", "wait=open tls=client body=100000"} {
+		if got := play(t, strings.Fields(words), (*world).startFleet); got.seen["reused"] != "true" {
+			t.Errorf("-draw '%s' has closed its connection", words)
+		}
 	}
 }

@@ -25,6 +25,9 @@ func (w *world) chain(key string, reports bool, h http.Handler) http.Handler {
 		if use == nil {
 			use = middleware[name+":#"]
 		}
+		if use == nil {
+			use = undrawn[name]
+		}
 		h = http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
 			l := layer{next, size, w.note}
 			if !reports || r.Method == http.MethodOptions {
@@ -119,6 +122,21 @@ var middleware = map[string]func(layer, http.ResponseWriter, *http.Request){
 			total += n
 			return n, err
 		}))
+	},
+}
+
+// undrawn has the middleware that only examples use.
+var undrawn = map[string]func(layer, http.ResponseWriter, *http.Request){
+	"deadlines": func(l layer, w http.ResponseWriter, r *http.Request) { // Its size is in milliseconds.
+		deadline := time.Now().Add(time.Duration(l.size) * time.Millisecond)
+		http.NewResponseController(w).SetReadDeadline(deadline)
+		http.NewResponseController(w).SetWriteDeadline(deadline)
+		l.ServeHTTP(w, r)
+	},
+	"unsized": func(l layer, w http.ResponseWriter, r *http.Request) { // Some decompressors do this.
+		r = r.WithContext(r.Context())
+		r.ContentLength = -1
+		l.ServeHTTP(w, r)
 	},
 }
 

@@ -25,6 +25,7 @@ type monitor struct {
 	handling     bool // The handler is running.
 	handlerReads int  // The handler is waiting for this many reads of its own.
 	headerUses   int
+	written      bool // The response has a body.
 	returned     bool // Handle has returned.
 }
 
@@ -178,4 +179,17 @@ func (w monitoredWriter) Header() http.Header {
 func (w monitoredWriter) WriteHeader(status int) {
 	w.monitor.useHeader()
 	w.ResponseWriter.WriteHeader(status)
+}
+
+// Write uses the header once, as a compressor does that keeps the header back until it has bytes, even in Flush.
+func (w monitoredWriter) Write(p []byte) (int, error) {
+	var first bool
+	w.monitor.update(func() {
+		first = !w.monitor.written
+		w.monitor.written = true
+	})
+	if first {
+		w.monitor.useHeader()
+	}
+	return w.ResponseWriter.Write(p)
 }
