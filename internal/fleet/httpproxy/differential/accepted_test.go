@@ -30,6 +30,7 @@ var accepted = []struct {
 	{"A forward fails if it cannot read the body", "The client gets 400 or 413 from the forwarding replica, or middleware sees its reader's panic, even if the handler would not have read that far.", []pattern{
 		{`runs: fleet ""|status: fleet "(413|broken)"|read: fleet "failed`, `out=maxbytes body` + forwards},
 		{`runs: fleet ""|status: fleet "(broken|500)"`, `out=fragile body=\d{5}` + forwards},
+		{`read: fleet "failed|body: fleet "10 bytes`, `out=fragile out=recover body=\d{5}` + forwards},
 	}},
 	{"A forward can wait for the body", "It first reads 1 MiB of a wrapped body of known length, because middleware may have changed that length, and the first bytes of any body of up to 4 KiB. On the owner, closing a body can wait for its end.", []pattern{
 		{`start|end|runs: fleet "", plain "run"`, slow + ` !frame` + wraps + forwards},
@@ -50,17 +51,22 @@ var accepted = []struct {
 		{`runs: fleet ""|status: fleet "(broken|503)"`, `server send=(stall|duplex) out=(signature|gunzip|inflate) via|wait`},
 		{`status: fleet "(broken|503)"`, `server=writetimeout wait=queue do=work`},
 		{`status: fleet "\d+", plain "(broken|422|403|415)"`, `server via|wait`},
-		{`status: fleet "\d+", plain "503"`, `server=readtimeout (in|out)=timeout via|wait`},
+		{`runs: fleet "", plain "run"`, `server=writetimeout proto=2 send=trickle out=signature via|wait`},
+		{`runs: fleet "run", plain ""`, `server=readtimeout send=(stall|duplex) in=signature via|wait`},
+		{`status: (fleet "503"|fleet "\d+", plain "503")|header|log`, `server=readtimeout (in|out)=timeout via|wait`},
+		{`body: fleet "11 bytes`, `server=readtimeout proto=2 do=work do=read` + forwards},
 	}},
 	{"A stream does not wait for an unread body", "Over HTTP/1, the replica closes the connection after the response instead.", []pattern{
 		{`flushed|status: fleet "\d+", plain "broken"`, slow + ` !proto do=(flush|(write|rows|copy|file):(104857[567]|13107..)$)`},
+		{`read: fleet "failed`, `method=HEAD do=flush do=read (in|out)=(maxbytes|fragile)`},
 	}},
 	{"A move cancels a request after 15 s", "The tenant must close. See [long requests](#long-requests).", []pattern{
-		{`status: fleet "(503|broken)"|runs: fleet "run run"|context`, `wait=later do=work:16100|send=(stall|duplex)`},
+		{`status: fleet "(503|broken)"|runs: fleet "run run|context|after`, `wait=later do=work:16100|send=(stall|duplex)`},
 	}},
-	{"A move can refuse a buffered upload", "If middleware on the old owner reads more than 1 MiB, or 512 KiB of a body of unknown length, the client can get 503.", []pattern{
+	{"A move can refuse a buffered upload", "If middleware on the old owner reads more than 1 MiB, or 512 KiB of a body of unknown length, the client can get 503. Without `Fleet.Listener`, so can a wrapped body of unknown length and over 1 MiB that waits after a hop.", []pattern{
 		{`runs: fleet "", plain "run"`, `out=signature body=(104857[567]|13107..)$ wait=move via`},
 		{`runs: fleet "", plain "run"`, `out=signature body=52428[789]$ frame wait=move via` + wraps},
+		{`runs: fleet "", plain "run"`, `fleet=bare body=(104857[567]|13107..)$ frame wait via` + wraps},
 	}},
 	{"An abandoned write can run", "The replica cannot [read every body ahead](#queued-requests).", []pattern{
 		{`runs: fleet "run", plain ""`, `client=leaves wait !proto body=(1048577|13107..)$`},
@@ -68,10 +74,16 @@ var accepted = []struct {
 		{`runs: fleet "run", plain ""`, `frame=trailer|out=(maxbytes|fragile) client=leaves wait fleet=bare`},
 		{`runs: fleet "run", plain ""`, `fleet=bare client=leaves wait via expect|out=(hide|timeout|signature)`},
 	}},
-	{"The response is buffered", "Until a part has been sent, a status that follows a `Write` still counts, and a panic drops what the handler has written.", []pattern{
+	{"The response is buffered", "Until a part has been sent, a status that follows a `Write` still counts, and a panic drops what the handler has written. Over HTTP/2, the response to `HEAD` ends with the handler, and not at its first large `Write`.", []pattern{
 		{`status: fleet "500", plain "200"`, `do=error do=(write|rows|copy)`},
 		{`status: fleet "500"|body|header`, `do=panic (in|out)=recover`},
 		{`status: fleet "(broken|503)", plain "\d+"`, `do=panic method=HEAD do=(write|rows|copy)`},
+		{`header: fleet [^"]*"map.*nosniff`, `in=fragile out=recover do=(header|type|unset)`},
+		{`end|after`, `method=HEAD proto=2 do=(write|rows|copy|file)`},
+	}},
+	{"The handler has the fleet's writer", "It ignores a status that follows a `Flush`. An `http.MaxBytesReader` inside `Handle` cannot close the connection, so its response can wait for the rest of the body.", []pattern{
+		{`log: fleet "0", plain "1"|header|status: fleet "200", plain "500"`, `do=flush do=(error|panic) (in|out)=(log|compress|recover)`},
+		{`end|read: fleet "failed`, `in=maxbytes do=read ` + slow},
 	}},
 	{"A response's framing can change", "A buffered or forwarded response may gain or lose `Content-Length`, and with it a trailer. The trailer of an empty body can arrive as a header.", []pattern{
 		{`length|trailer: fleet "map\[Late:\[2`, `do=(trailer|declare)`},

@@ -134,8 +134,9 @@ var undrawn = map[string]func(layer, http.ResponseWriter, *http.Request){
 		l.ServeHTTP(w, r)
 	},
 	"unsized": func(l layer, w http.ResponseWriter, r *http.Request) { // Some decompressors do this.
-		r = r.WithContext(r.Context())
+		r = r.Clone(r.Context())
 		r.ContentLength = -1
+		r.Header.Del("Content-Length")
 		l.ServeHTTP(w, r)
 	},
 }
