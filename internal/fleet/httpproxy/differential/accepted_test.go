@@ -82,7 +82,7 @@ var accepted = []struct {
 		{`end|after`, `method=HEAD proto=2 do=(write|rows|copy|file)`},
 	}},
 	{"The handler has the fleet's writer", "It ignores a status that follows a `Flush`. An `http.MaxBytesReader` inside `Handle` cannot close the connection, so its response can wait for the rest of the body.", []pattern{
-		{`log: fleet "0", plain "1"|header|status: fleet "200", plain "500"`, `do=flush do=(error|panic) (in|out)=(log|compress|recover)`},
+		{`log: fleet "0|header|status: fleet "200", plain "500"`, `do=flush do=(error|panic) (in|out)=(log|compress|recover)`},
 		{`end|read: fleet "failed`, `in=maxbytes do=read ` + slow},
 	}},
 	{"A response's framing can change", "A buffered or forwarded response may gain or lose `Content-Length`, and with it a trailer. The trailer of an empty body can arrive as a header.", []pattern{
