@@ -48,7 +48,8 @@ func (w *world) script(rw http.ResponseWriter, r *http.Request) {
 				http.Error(rw, "bad upload", http.StatusUnprocessableEntity)
 				return
 			}
-			if w.note("read", digest(data)); n == 0 {
+			w.note("read", digest(data))
+			if n == 0 {
 				w.note("read", r.Trailer)
 			}
 		case "close":
