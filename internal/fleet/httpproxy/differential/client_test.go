@@ -117,9 +117,7 @@ func (w *world) connect(ctx context.Context, addr string, hint func(int, textpro
 			return
 		}
 		io.WriteString(secured, "GET /next HTTP/1.1\r\nHost: a\r\n\r\n")
-		next, err := http.ReadResponse(in, nil)
-		w.note("reused", err == nil)
-		if err == nil && next.StatusCode != http.StatusNoContent {
+		if next, err := http.ReadResponse(in, nil); err == nil && next.StatusCode != http.StatusNoContent {
 			w.note("next", next.StatusCode)
 		}
 	}

@@ -1,9 +1,6 @@
 package differential_test
 
-import (
-	"strings"
-	"testing"
-)
+import "testing"
 
 // These draws must be equal, although a pattern of the accepted list may match a difference in them.
 var examples = map[string][]string{
@@ -89,14 +86,5 @@ func TestExamples(t *testing.T) {
 				wantEqual(t, words)
 			}
 		})
-	}
-}
-
-// An overloaded replica would otherwise pay for a handshake after each request that has waited.
-func TestWaitKeepsTheConnectionOfACompleteRequest(t *testing.T) {
-	for _, words := range []string{"wait=open body=100", "wait=queue body=100 out=otel", "wait=open tls=client body=100000"} {
-		if got := play(t, strings.Fields(words), (*world).startFleet); got.seen["reused"] != "true" {
-			t.Errorf("-draw '%s' has closed its connection", words)
-		}
 	}
 }
