@@ -12,6 +12,7 @@ import (
 	"example.com/tenure/fleet"
 	"example.com/tenure/holder"
 	"example.com/tenure/internal/freeport"
+	"example.com/tenure/internal/permit"
 	"example.com/tenure/internal/route"
 )
 
@@ -52,6 +53,9 @@ func TestAutoRecoverNeedsNoInitAndAllowsLocalReads(t *testing.T) {
 	h, err := holder.New(r.choreHolder())
 	must(t, err)
 	defer h.Close(t.Context())
+	if !permit.Marked(h.Owner()) {
+		t.Errorf("the owner %s is not marked, so a slow store would stop its longest leases", h.Owner())
+	}
 	lease, err := h.Acquire(t.Context(), "tenant")
 	must(t, err)
 	log, err := r.Store().Open(t.Context(), "tenant", lease, durable.Options{Create: true, LocalReads: true, Apply: func(uint64, []byte) error { return nil }})

@@ -103,6 +103,7 @@ func TestNewReplicaRecoversFromAReleasesRecord(t *testing.T) {
 			return nil
 		})
 		replaced := time.Now()
+		f.await(ctx, func() error { return fresh.CheckRecord(ctx) }) // A service does this once it has bound the store.
 		var grant tenure.Result
 		f.await(ctx, func() error {
 			ask := tenure.Ask{Key: f.lease.Key, RequestID: "new", TTL: seatsLargestTTL}
