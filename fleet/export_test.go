@@ -4,7 +4,16 @@ import (
 	"reflect"
 
 	"example.com/tenure/internal/fleet/state"
+	"example.com/tenure/internal/fleet/waiting"
 )
+
+// ShrinkRoom gives a replica that has had no request yet a waiting room for about this many small requests.
+func (f *Fleet[T]) ShrinkRoom(requests int64) {
+	f.tenants.WithTable(func(*state.Table) {
+		f.peers.proxy.Room = waiting.NewRoom(requests * 4 * 65 << 10)
+		f.tenants.Waits.Room = f.peers.proxy.Room
+	})
+}
 
 // Sizes counts the entries that a replica keeps in memory.
 type Sizes struct{ Tenants, Peers, Slots, Other int }
@@ -16,3 +25,6 @@ func (f *Fleet[T]) Sizes() Sizes {
 		return Sizes{Tenants: t.Len(), Peers: reflect.ValueOf(t).Elem().FieldByName("peers").Len(), Slots: slots, Other: records}
 	})
 }
+
+// Waiting returns the number of requests in the waiting room.
+func (f *Fleet[T]) Waiting() int { return f.tenants.Waits.Room.Len() }

@@ -240,6 +240,10 @@ func (c *call) fleet(s fleetstate.Status) error {
 	for _, m := range s.Moves {
 		moves.rows = append(moves.rows, []string{nameCell(m.Tenant), nameCell(m.From), nameCell(m.To), m.Why})
 	}
+	delayed := table{heading: []string{"DELAYED MOVES", "FROM", "SINCE", "CAUSE"}}
+	for _, m := range s.DelayedMoves {
+		delayed.rows = append(delayed.rows, []string{nameCell(m.Tenant), nameCell(m.From), m.Since.Format(time.DateTime), m.Cause})
+	}
 	unserved := table{heading: []string{"NOBODY SERVES", "SINCE", "LAST AT", "CAN'T OPEN IT"}}
 	for _, u := range s.Unserved {
 		since := "" // a moment ago, or nobody could say
@@ -274,7 +278,7 @@ func (c *call) fleet(s fleetstate.Status) error {
 	for _, b := range s.Busiest() {
 		busiest.rows = append(busiest.rows, []string{nameCell(b.Name), nameCell(b.Replica), fleetload.Rate(b.Requests), fleetload.Rate(b.Errors), fleetload.Latency(b.Mean())})
 	}
-	return c.out.sections(problems, moves, unserved, quarantined, loads, busiest)
+	return c.out.sections(problems, moves, delayed, unserved, quarantined, loads, busiest)
 }
 
 // sections prints the first rows of each table that has any, after an empty line.

@@ -8,7 +8,7 @@ func (t Tenant) drainCanWait() bool {
 	case !t.MayPause || !t.hasTimeToServe():
 		return false
 	case t.SinceDrain < t.MinFinish: // A request that a load balancer still sends must not be held here.
-		return t.runs(t.IsLongRequest)
+		return t.runs(t.isLongRequest)
 	}
 	// Without a deadline, an endless response would keep the drain from returning.
 	return !t.Alone && t.DrainLeft != NoDeadline && t.DrainLeft > t.reserve() && t.runs(t.delaysDrain)
@@ -27,7 +27,7 @@ func (t Tenant) isOld(q Request) bool {
 
 // reserve returns the time that a drain needs once it holds the tenant's requests.
 func (t Tenant) reserve() time.Duration {
-	isRecent := func(q Request) bool { return !t.isOld(q) && t.MustFinish(q) }
+	isRecent := func(q Request) bool { return !t.isOld(q) && t.IsLong(q) && q.failsIfCut() }
 	requests := FinishTime + t.earlyHold()
 	if t.LongestFinished <= FinishTime && t.runs(isRecent) {
 		requests = max(requests, 2*t.LongestFinished) // This replica may have to forward the held ones afterwards.

@@ -29,8 +29,8 @@ func (q Request) failsIfCut() bool { return q.Kind == Finite }
 // IsWork is false for an idle WebSocket.
 func (l *Limits) IsWork(q Request) bool { return !q.Socket || q.Silence < l.SocketIdle }
 
-// IsLongRequest reports whether a finite request would make a move pause its tenant noticeably.
-func (l *Limits) IsLongRequest(q Request) bool { return q.Age >= l.LongRequest && q.Kind >= Poll }
+// isLongRequest reports whether a finite request would make a move pause its tenant noticeably.
+func (l *Limits) isLongRequest(q Request) bool { return q.Age >= l.LongRequest && q.Kind >= Poll }
 
 // IsLong reports whether the end of a request can end the wait of a move.
 func (l *Limits) IsLong(q Request) bool { return q.Age >= l.LongRequest }
@@ -38,8 +38,11 @@ func (l *Limits) IsLong(q Request) bool { return q.Age >= l.LongRequest }
 // isLongWork reports whether a request takes too long to hold other requests for, and is not hung.
 func (l *Limits) isLongWork(q Request) bool { return l.IsLong(q) && !l.wasHung(q, 0) && l.IsWork(q) }
 
-// MustFinish reports whether a request is long, and would fail if it were cancelled.
-func (l *Limits) MustFinish(q Request) bool { return l.IsLong(q) && q.failsIfCut() }
+// isLongJob reports whether a move would cancel background work that has run for a while.
+func (l *Limits) isLongJob(q Request) bool { return q.Kind == Job && l.isLongWork(q) }
+
+// OutlastsAnyPause reports whether an optional move would have to wait for the end of a request.
+func (l *Limits) OutlastsAnyPause(q Request) bool { return q.failsIfCut() && q.Age >= l.MaxPause }
 
 func (l *Limits) wasHung(q Request, ago time.Duration) bool {
 	return !q.Stream && q.Silence-ago >= l.HungAfter && q.Age-ago >= q.Timeout

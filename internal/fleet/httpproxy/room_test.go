@@ -24,7 +24,7 @@ func TestRoomLimitsAReadAheadAfterKeptBytes(t *testing.T) {
 		server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			x := proxy.Receive(w, r, func(r *http.Request) string { io.CopyN(io.Discard, r.Body, kept); return "ann" })
 			defer x.Close()
-			defer must(proxy.Room.Enter(x.Park()))()
+			defer must(proxy.Room.Enter(x.Park(), false))()
 			x.Watch()
 			time.Sleep(time.Minute)
 		})}

@@ -11,8 +11,8 @@ import (
 	"example.com/tenure"
 )
 
-// A Report is the content of one key. Exactly one of Series, Busiest, Problem, Reply and Long
-// is set.
+// A Report is the content of one key. Exactly one of Series, Busiest, Problem, Reply, Long and
+// Delayed is set.
 type Report struct {
 	// Seq orders a replica's reports of load, of which two exist while one replaces the other.
 	Seq     uint64   `json:"seq,omitempty"`
@@ -20,8 +20,10 @@ type Report struct {
 	Busiest []Tenant `json:"busiest,omitempty"`
 	Problem *Problem `json:"problem,omitempty"`
 	Reply   *Reply   `json:"reply,omitempty"`
-	// Long has the [Digest] of tenants that run a long request.
+	// Long has the [Digest] of tenants that have recently run a long request or job.
 	Long []uint32 `json:"long,omitempty"`
+	// Delayed is a move that has waited for a long time. It has no Kind, and raises no alert.
+	Delayed *Problem `json:"delayed,omitempty"`
 }
 
 // Digest stands for a tenant's name where a rare collision does no harm.
@@ -99,6 +101,10 @@ func (r *Report) shorten(excess int) bool {
 		p := *r.Problem
 		r.Problem = &p
 		return cut(&p.Cause, excess, 40) || cut(&p.Tenant, excess, 16)
+	case r.Delayed != nil:
+		p := *r.Delayed
+		r.Delayed = &p
+		return cut(&p.Tenant, excess, 16)
 	case r.Reply != nil:
 		reply := *r.Reply
 		r.Reply = &reply

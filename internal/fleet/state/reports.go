@@ -100,9 +100,15 @@ func (t *Table) addReports(s *Status) {
 				r.Busiest = report.Busiest
 			case report.Problem != nil:
 				seen = append(seen, sighting{*report.Problem, r.Replica})
+			case report.Delayed != nil:
+				p := report.Delayed
+				s.DelayedMoves = append(s.DelayedMoves, DelayedMove{p.Tenant, r.Replica, time.Unix(p.Since, 0), p.Cause})
 			}
 		}
 	}
+	slices.SortFunc(s.DelayedMoves, func(a, b DelayedMove) int {
+		return cmp.Or(cmp.Compare(a.From, b.From), a.Since.Compare(b.Since), cmp.Compare(a.Tenant, b.Tenant))
+	})
 	if cause := t.whyNoTarget(); cause != "" {
 		seen = append(seen, sighting{Problem: load.Problem{Kind: load.Placement, Cause: cause}})
 	}
@@ -129,7 +135,7 @@ func (t *Table) addReports(s *Status) {
 	}
 }
 
-// WithLongRequests returns a function that reports whether a tenant has recently run a long request.
+// WithLongRequests returns a function that reports whether a tenant has recently run a long request or job.
 func (t *Table) WithLongRequests() func(tenant string) bool {
 	digests := make(map[uint32]bool)
 	for key, owner := range t.messages.reports {

@@ -23,7 +23,8 @@ type Status struct {
 	// OnDemand says that tenants sleep when idle. Tenants then counts the awake ones.
 	OnDemand bool
 
-	Problems []Problem // the most urgent first
+	Problems     []Problem // the most urgent first
+	DelayedMoves []DelayedMove
 
 	failingJobs []string // tenants, until Sorted adds them to Problems
 }
@@ -70,6 +71,14 @@ type Move struct {
 	From   string
 	To     string
 	Why    string
+}
+
+// A DelayedMove is a move that has waited for over a minute.
+type DelayedMove struct {
+	Tenant string
+	From   string
+	Since  time.Time
+	Cause  string
 }
 
 // An Unserved is a tenant that nobody serves.

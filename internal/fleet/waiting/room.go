@@ -32,6 +32,8 @@ var ErrFull = errors.New("too many requests are waiting for the next owners of t
 type Room struct {
 	turns chan struct{} // holds a token for each turn that is in use
 
+	size int64 // bytes
+
 	mu       sync.Mutex
 	free     int64 // bytes
 	requests int
@@ -39,16 +41,17 @@ type Room struct {
 
 // NewRoom returns a room for a process that may use the given number of bytes.
 func NewRoom(processMemory int64) *Room {
-	return &Room{turns: make(chan struct{}, turns), free: min(processMemory/memoryShare, maxBytes)}
+	size := min(processMemory/memoryShare, maxBytes)
+	return &Room{turns: make(chan struct{}, turns), size: size, free: size}
 }
 
 // Enter admits a request whose header and body have the given size, or returns [ErrFull].
-// The request must call leave once.
-func (r *Room) Enter(size int) (leave func(), err error) {
+// The request must call leave once. With overfill, a full room admits it too.
+func (r *Room) Enter(size int, overfill bool) (leave func(), err error) {
 	cost := requestCost + int64(max(size, 0))
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if cost > r.free {
+	if cost > r.free && !overfill {
 		return nil, ErrFull
 	}
 	r.free -= cost
@@ -73,7 +76,18 @@ func (r *Room) Take(bytes int64) bool {
 }
 
 // Return frees memory that Take has reserved.
-func (r *Room) Return(bytes int64) { r.Take(-bytes) }
+func (r *Room) Return(bytes int64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.free += bytes
+}
+
+// Used returns the fraction of the room that is occupied.
+func (r *Room) Used() float64 {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return float64(r.size-r.free) / float64(max(r.size, 1))
+}
 
 // Len returns the number of requests in the room.
 func (r *Room) Len() int {
