@@ -28,3 +28,11 @@ func (f *Fleet[T]) Sizes() Sizes {
 
 // Waiting returns the number of requests in the waiting room.
 func (f *Fleet[T]) Waiting() int { return f.tenants.Waits.Room.Len() }
+
+// Holds returns the number of holds that can still be lifted.
+func (f *Fleet[T]) Holds() (n int) {
+	f.tenants.WithTable(func(*state.Table) {
+		n = reflect.ValueOf(f.tenants).Elem().FieldByName("holds").FieldByName("active").Len()
+	})
+	return n
+}

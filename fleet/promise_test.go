@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"example.com/tenure"
 	"example.com/tenure/fleet"
 )
 
@@ -39,6 +40,8 @@ type traffic struct {
 	cancel  context.CancelFunc
 	running sync.WaitGroup
 
+	heldLimit time.Duration // A tenant that stays may be held for this long in five minutes.
+
 	// world.mu guards these fields.
 	entries []*replica
 	sent    int
@@ -51,7 +54,7 @@ type wait struct {
 }
 
 func (w *world) newTraffic(entries ...*replica) *traffic {
-	tr := &traffic{world: w, waits: make(map[string][]wait)}
+	tr := &traffic{world: w, heldLimit: 30 * time.Second, waits: make(map[string][]wait)}
 	tr.ctx, tr.cancel = context.WithCancel(w.Context())
 	for _, r := range entries {
 		tr.add(r)
@@ -143,7 +146,7 @@ func (tr *traffic) expectPauses(longest time.Duration, first *replica) {
 					counted = w.to
 				}
 			}
-			if held > 30*time.Second {
+			if held > tr.heldLimit {
 				tr.Fatalf("%s was held in vain for %v within five minutes", tenant, held)
 			}
 		}
@@ -163,8 +166,14 @@ func withBusyTenants(t *testing.T, tenants int, change func(*world), test func(t
 	})
 }
 
-func configured(change func(*fleet.Config[*book])) func(*world) {
-	return func(w *world) { w.change = change }
+func configured(changes ...func(*fleet.Config[*book])) func(*world) {
+	return func(w *world) {
+		w.change = func(c *fleet.Config[*book]) {
+			for _, change := range changes {
+				change(c)
+			}
+		}
+	}
 }
 
 // oneAttempt covers Quiet, the planner's interval and the time of a handover.
@@ -246,17 +255,138 @@ func TestBusyFleetBalancesWithPatienceOrGrace(t *testing.T) {
 	}
 }
 
-func TestPauseLeavesPatienceForASlowOpen(t *testing.T) {
-	change := func(w *world) {
-		w.openTime = 3 * time.Second
-		w.change = func(c *fleet.Config[*book]) { c.Patience = fleet.DefaultPatience }
+func warmTakes(d time.Duration) func(*fleet.Config[*book]) {
+	return func(c *fleet.Config[*book]) {
+		c.Warm = func(ctx context.Context, _ string) error { return finish(ctx, d) }
 	}
-	withBusyTenants(t, 2, change, func(tr *traffic, _ *replica) {
+}
+
+func withPatience(c *fleet.Config[*book]) { c.Patience = fleet.DefaultPatience }
+
+func TestPauseLeavesPatienceForCloseAndOpen(t *testing.T) {
+	twoAtOnce := func(c *fleet.Config[*book]) { c.MaxClosing = 2 }
+	for name, c := range map[string]struct {
+		tenants, moved int
+		openTime       time.Duration
+		change         func(*world)
+	}{
+		"slow Open":          {2, 0, 3 * time.Second, configured(withPatience, warmTakes(0))},
+		"slow Close":         {2, 0, 0, configured(withPatience, closeTakes(3*time.Second))},
+		"few turns to close": {12, 6, 0, configured(withPatience, twoAtOnce, closeTakes(900*time.Millisecond))},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withBusyTenants(t, c.tenants, c.change, func(tr *traffic, first *replica) {
+				tr.slowDownOpen(c.openTime)
+				for _, tenant := range tr.names { // The replica learns how long Close and Open take.
+					first.breakTenant(tenant)
+					time.Sleep(5 * time.Second)
+				}
+				time.Sleep(2 * fleet.DefaultQuiet)
+				for _, tenant := range tr.names {
+					tr.every(300*time.Millisecond, tenant, 3*time.Second)
+				}
+				tr.add(tr.join("r2"))
+				time.Sleep(oneAttempt)
+				if moved := tr.loads()["r2"]; moved != c.moved {
+					tr.Errorf("%d tenants have moved, want %d", moved, c.moved)
+				}
+			})
+		})
+	}
+}
+
+func TestSlowWarmLeavesTimeForAPause(t *testing.T) {
+	withBusyTenants(t, 2, configured(warmTakes(25*time.Second)), func(tr *traffic, _ *replica) {
 		for _, tenant := range tr.names {
-			tr.every(200*time.Millisecond, tenant, 3*time.Second)
+			tr.every(500*time.Millisecond, tenant, 10*time.Second)
+		}
+		tr.add(tr.join("r2"))
+		time.Sleep(oneAttempt + 25*time.Second)
+		tr.spread(2)
+	})
+}
+
+func TestIdleFleetBalancesWithAnyPatience(t *testing.T) {
+	withBusyTenants(t, 4, configured(func(c *fleet.Config[*book]) { c.Patience = time.Hour }), func(tr *traffic, _ *replica) {
+		tr.join("r2")
+		time.Sleep(oneAttempt)
+		tr.spread(2)
+	})
+}
+
+// A call from Run waits only for 5 s.
+func TestPauseFailsNoCallFromRun(t *testing.T) {
+	var calling atomic.Bool
+	callOthers := func(c *fleet.Config[*book]) {
+		c.Run = func(ctx context.Context, b *book) error {
+			for i := 0; finish(ctx, time.Second) == nil; i++ {
+				if callee := b.at.names[i%4]; calling.Load() && callee != b.tenant {
+					if err := b.at.follow(func(r *replica) error { return r.Do(ctx, callee, noWork) }); err != nil && ctx.Err() == nil {
+						t.Errorf("the call of %s to %s has failed: %v", b.tenant, callee, err)
+					}
+				}
+			}
+			return nil
+		}
+	}
+	withBusyTenants(t, 4, configured(callOthers), func(tr *traffic, _ *replica) {
+		calling.Store(true)
+		defer calling.Store(false)
+		for _, tenant := range tr.names {
+			tr.every(500*time.Millisecond, tenant, 10*time.Second)
 		}
 		tr.add(tr.join("r2"))
 		time.Sleep(oneAttempt)
+		tr.spread(2)
+	})
+}
+
+// Each hold is in vain: either a long write begins with it, or the target gives up during Close.
+func TestTenantThatCannotMoveIsRarelyHeld(t *testing.T) {
+	for _, slowClose := range []bool{false, true} {
+		change := func(c *fleet.Config[*book]) {
+			c.Affinity = true
+			if slowClose {
+				c.TTL = 3 * time.Second // The target waits for 23 s.
+				closeTakes(4500 * time.Millisecond)(c)
+			}
+		}
+		withBusyTenants(t, 1, configured(change), func(tr *traffic, first *replica) {
+			tenant, next := tr.names[0], tr.add(tr.join("r2"))
+			tr.entries = tr.entries[1:]
+			tr.every(200*time.Millisecond, tenant, 0)
+			if slowClose {
+				tr.every(time.Second, tenant, 15*time.Second)
+			} else {
+				tr.every(time.Second, tenant, 3*time.Second)
+				tr.spoilHolds(first, tenant)
+			}
+			time.Sleep(6 * time.Minute)
+			if tr.ownerOf(tenant) != first || len(tr.waits[tenant]) == 0 || len(next.Status().DelayedMoves) == 0 {
+				tr.Errorf("the loads are %v, %d requests have waited, and the status has %v", tr.loads(), len(tr.waits[tenant]), next.Status().DelayedMoves)
+			}
+			tr.stop()
+			if slowClose {
+				tr.heldLimit += 2 * 4500 * time.Millisecond
+			}
+			tr.expectPauses(21*time.Second, first)
+		})
+	}
+}
+
+// spoilHolds sends a write of 17 s shortly before each hold of a move for affinity.
+func (tr *traffic) spoilHolds(owner *replica, tenant string) {
+	tr.running.Go(func() {
+		for ticket := uint64(0); tr.ctx.Err() == nil; time.Sleep(100 * time.Millisecond) {
+			moves, _ := tr.store.List(tr.Context(), tenure.Listing{Prefix: "books/move/"})
+			if len(moves.Views) > 0 && moves.Views[0].Record.Held && moves.Views[0].Record.Epoch != ticket {
+				ticket = moves.Views[0].Record.Epoch
+				tr.running.Go(func() {
+					time.Sleep(4 * time.Second)
+					tr.must(owner.use(tenant, func(ctx context.Context, _ *book) error { return finish(ctx, 17*time.Second) }))
+				})
+			}
+		}
 	})
 }
 
@@ -285,7 +415,7 @@ func TestBusyTenantFollowsItsRequests(t *testing.T) {
 }
 
 // A move that cannot happen must not make its target load the tenant again and again.
-func TestAffinityProposesNoMoveForAnEndlessRequest(t *testing.T) {
+func TestAffinityProposesNoMoveThatMustFail(t *testing.T) {
 	for kind, ctx := range map[string]context.Context{"request": t.Context(), "job": fleet.Background(t.Context())} {
 		var warms atomic.Int32
 		change := func(c *fleet.Config[*book]) {
@@ -294,7 +424,11 @@ func TestAffinityProposesNoMoveForAnEndlessRequest(t *testing.T) {
 		}
 		withBusyTenants(t, 1, configured(change), func(tr *traffic, first *replica) {
 			tr.running.Go(func() {
-				_ = first.Do(context.WithoutCancel(ctx), tr.names[0], func(ctx context.Context, _ *book) error { return finish(ctx, 5*time.Minute) })
+				for ; tr.ctx.Err() == nil; time.Sleep(2 * time.Second) {
+					tr.running.Go(func() {
+						_ = first.Do(context.WithoutCancel(ctx), tr.names[0], func(ctx context.Context, _ *book) error { return finish(ctx, 20*time.Second) })
+					})
+				}
 			})
 			time.Sleep(time.Minute)
 			tr.add(tr.join("r2"))
@@ -321,6 +455,9 @@ func TestTenantsTakeTurnsInASmallRoom(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		tr.spread(2)
+		if holds := first.Holds(); holds > 0 {
+			tr.Errorf("%d holds remain, and let requests overfill the room", holds)
+		}
 	})
 }
 

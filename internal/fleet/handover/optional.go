@@ -72,8 +72,13 @@ func (t Tenant) maxPause() time.Duration {
 	return min(limit, t.MaxPause, t.budget())
 }
 
+// LongestPause returns an upper bound of maxPause. mayPause is the value of Tenant.MayPause.
+func (l *Limits) LongestPause(mayPause bool) time.Duration {
+	return Tenant{Limits: l, MayPause: mayPause, LongestFinished: pauseWindow}.maxPause()
+}
+
 // budget returns the rest of pauseBudget. It leaves time for the check that lifts a hold.
-func (t Tenant) budget() time.Duration { return pauseBudget - t.ShortRequest - t.Paused }
+func (t Tenant) budget() time.Duration { return pauseBudget - MaxCheck - t.Paused }
 
 // fillsRoom reports whether the waiting room would overflow at its present rate, even if the tenant closed now.
 func (t Tenant) fillsRoom() bool {

@@ -208,7 +208,7 @@ func TestBalanceMovesATenantThatAnOrderMovesWithoutAFailure(t *testing.T) {
 		if !c.mayPause {
 			longest = c.limits.MinFinish - tick
 		}
-		if !order.moved || order.cutFinite() != nil || length > min(longest, 30*s-2*c.limits.ShortRequest) {
+		if !order.moved || order.cutFinite() != nil || length > min(longest, 29*s) {
 			return nil
 		}
 		compared++

@@ -41,9 +41,6 @@ func (l *Limits) isLongWork(q Request) bool { return l.IsLong(q) && !l.wasHung(q
 // isLongJob reports whether a move would cancel background work that has run for a while.
 func (l *Limits) isLongJob(q Request) bool { return q.Kind == Job && l.isLongWork(q) }
 
-// OutlastsAnyPause reports whether an optional move would have to wait for the end of a request.
-func (l *Limits) OutlastsAnyPause(q Request) bool { return q.failsIfCut() && q.Age >= l.MaxPause }
-
 func (l *Limits) wasHung(q Request, ago time.Duration) bool {
 	return !q.Stream && q.Silence-ago >= l.HungAfter && q.Age-ago >= q.Timeout
 }

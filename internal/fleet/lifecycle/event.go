@@ -34,7 +34,7 @@ const (
 	Erased
 	CloseDue
 	StillBusy // requests of a held tenant are running, and have not been cancelled
-	Postponed // like StillBusy, but one of them is long and has grace time left
+	Postponed // like StillBusy, but the close can wait, and the hold should be lifted
 	Quiet
 	Closed   // Close has returned, with or without an error
 	TimedOut // Open, a request or Close hangs; the gate is closed, and the result is still to come

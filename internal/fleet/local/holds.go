@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"example.com/tenure/internal/fleet/handover"
+	"example.com/tenure/internal/fleet/lifecycle"
 )
 
 // roomForHolds is the fraction of the waiting room above which no optional move begins.
@@ -19,6 +20,8 @@ type holds struct {
 }
 
 func (h *holds) begin(c *closing) { h.active = append(h.active, c) }
+
+func (h *holds) has(c *closing) bool { return slices.Contains(h.active, c) }
 
 func (h *holds) end(c *closing) {
 	if i := slices.Index(h.active, c); i >= 0 {
@@ -45,16 +48,27 @@ func (h *holds) review(c *closing, reason handover.Reason, d handover.Decision) 
 // describePauses adds what only an optional move depends on. The caller holds the lock.
 func (s *Tenants) describePauses(t *handover.Tenant, r *record) {
 	p, active := r.tenancy, s.holds.active
-	t.Paused = p.closing.pauses.Recent(time.Now())
-	t.Reopening = s.lastClose
-	if s.Service.Warm == nil || p.moved { // An Open without Warm says nothing about one after Warm.
-		t.Reopening += p.took
-	}
+	t.Paused = r.pauses.Recent(time.Now())
+	t.Reopening = s.lastClose + p.took
 	t.RoomUsed = s.Waits.Room.Used()
 	if len(active) > 0 {
 		t.RoomFilling = time.Since(active[0].held)
 	}
-	// The requests of a lifted hold start before the next one, because their time to wait may be nearly over.
-	waitsForTurn := r.waiters.entering > 0 || len(active) >= s.holds.limit || t.RoomUsed > roomForHolds
-	t.Crowded = p.closing.crowded || !t.Held && waitsForTurn
+	t.Crowded = p.closing.crowded || !t.Held && s.defersHold(t, r)
+}
+
+// defersHold reports whether a hold must not begin yet, because of other holds. The caller holds the lock.
+func (s *Tenants) defersHold(t *handover.Tenant, r *record) bool {
+	switch {
+	case r.waiters.entering > 0: // The requests of a lifted hold start first, because their time may be nearly over.
+		return true
+	case t.RoomUsed > roomForHolds:
+		return true
+	case len(t.Running) == 0: // The tenant closes immediately, with the turn that it has.
+		return false
+	case !t.MayPause && !s.hasClosed: // If Close turns out to be slow, that affects only one tenant.
+		return s.inPhase[lifecycle.Holding]+s.inPhase[lifecycle.Closing] > 0
+	}
+	// A hold frees its turn to close, and must get another one without a wait.
+	return len(s.holds.active) >= s.holds.limit || s.inPhase[lifecycle.Holding]+s.inPhase[lifecycle.Closing] >= s.closing.base+s.closing.raised
 }

@@ -38,9 +38,8 @@ func (s *Tenants) Busy() (names []string) {
 	return names
 }
 
-// A delay is the series of attempts to move one tenure. The lock guards it.
+// A delay is the series of attempts to move one tenant away from this replica. The lock guards it.
 type delay struct {
-	epoch       uint64
 	since, last time.Time // An attempt was first and last seen at these times.
 	to          string    // This owner was the latest target.
 	cause       string
@@ -54,13 +53,13 @@ func (s *Tenants) DelayedMoves(retry time.Duration) (delayed []load.Problem) {
 	now := time.Now()
 	for t := range s.proposals.pending(s.table) {
 		to, _ := t.Proposed()
-		if r := s.lookup(t.Name); to != nil && r.tenancy != nil && s.delays[t.Name] == nil {
-			s.delays[t.Name] = &delay{epoch: r.Epoch, since: now, last: now}
+		if to != nil && s.lookup(t.Name).IsOpen() && s.delays[t.Name] == nil {
+			s.delays[t.Name] = &delay{since: now, last: now}
 		}
 	}
 	for name, d := range s.delays {
 		r := s.lookup(name)
-		if r.tenancy == nil || r.Epoch != d.epoch || now.Sub(d.last) > retry {
+		if r.Phase == lifecycle.Absent || now.Sub(d.last) > retry {
 			delete(s.delays, name)
 			continue
 		}
@@ -77,6 +76,8 @@ func (s *Tenants) DelayedMoves(retry time.Duration) (delayed []load.Problem) {
 func (d *delay) observe(r *record, t *state.Tenant, now time.Time) bool {
 	to, _ := t.Proposed()
 	switch {
+	case r.tenancy == nil: // The tenant is being released, or reopens here.
+		return false
 	case r.Phase != lifecycle.Serving && r.Phase != lifecycle.Holding:
 		d.cause = "a request, its Run or its Close has not returned"
 	case r.Reason == lifecycle.Move || r.Reason == lifecycle.Shutdown:
