@@ -2,25 +2,32 @@ package sqlfence
 
 import (
 	"context"
+	"strings"
 	"time"
 )
 
-// A dialect has the statements for one kind of database. Keys and owners are always parameters.
+// A dialect has the statements for one kind of database. They contain placeholders such as {table},
+// so they must run on the querier of a location.
 type dialect struct {
 	create   string // creates the table, which is a stored format
-	describe string // returns the layout of the column name, or "" if the table is missing
+	describe string // returns the table's schema, and the layout of the column name unless the table is missing
 	layout   string // the result of describe after create
 	raise    string // stores a key, an epoch and an owner, unless the key has that epoch or a higher one
-	evict    string // terminates the transactions of a key whose seal is below an epoch; only on PostgreSQL
 	read     string // returns a key's epoch and owner
+	inline   bool   // whether the statements are formats for their arguments, instead of having parameters
 
-	// prepareSeal starts the transaction of a seal.
-	prepareSeal func(ctx context.Context, tx querier, l limits) error
-	// lock starts a fenced transaction. It returns the key's epoch, or 0 if the key has no row.
-	// Unless the transaction is read-only, that epoch cannot change until the transaction ends.
-	lock func(ctx context.Context, tx querier, key []byte, l limits, readOnly bool) (uint64, error)
-	// isConflict reports whether lock has failed because the row is newer than the transaction's snapshot.
-	isConflict func(error) bool
+	// qualify returns the table's quoted name in a schema, or its plain name for "".
+	qualify func(schema string) string
+	// names fills the placeholders for the table in a schema. named is the value of the option Schema, or "".
+	names func(schema, named string) *strings.Replacer
+
+	// prepareSeal starts the transaction of a seal. It returns the schema in which the connection finds the table.
+	prepareSeal func(ctx context.Context, tx querier, l limits) (schema []byte, err error)
+	// lock starts a fenced transaction. It returns the key's epoch, or 0 if the key has no row, and
+	// the schema as above. Unless the transaction is read-only, that epoch cannot change until it ends.
+	lock func(ctx context.Context, tx querier, key []byte, l limits, readOnly bool) (epoch uint64, schema []byte, err error)
+	// conflict is the code with which lock fails if the row is newer than the transaction's snapshot.
+	conflict string
 	// commit commits a fenced transaction. After an error, unknown reports whether any of its
 	// writes may have been committed.
 	commit func(ctx context.Context, tx transaction) (unknown bool, err error)

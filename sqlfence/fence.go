@@ -32,6 +32,8 @@ type FenceOf[T, O any] struct {
 // lost, and a fleet opens the tenant again, even if the caller drops the error. After any other
 // error, nothing was committed. The error matches [tenure.ErrFenced] if the lease is not held, or
 // if the database no longer has its seal. In the second case, Tx also releases the lease.
+// While ctx and the lease are valid, Tx returns the error of work unchanged, unless the error comes
+// from the limits of [IdleTimeout]. Tx then wraps it.
 //
 // If ctx is cancelled or the lease ends, the transaction is rolled back, with pgx's own pool only
 // once work has returned. If the commit has begun, Tx instead waits for its outcome for up to the
@@ -89,12 +91,16 @@ func (f *FenceOf[T, O]) attempt(ctx context.Context, options O, work func(T) err
 	}
 	defer tx.end(txCtx)
 	readOnly := f.table.pool.readOnly(options)
-	epoch, err := f.table.dialect.lock(txCtx, tx, []byte(f.lease.Key()), f.limits, readOnly)
-	if err != nil && f.table.dialect.isConflict(err) {
+	applied, began := f.limits, time.Now()
+	if readOnly && f.table.dialect == postgres {
+		applied = limits{}
+	}
+	epoch, schema, err := f.table.dialect.lock(txCtx, f.table.location.on(tx), []byte(f.lease.Key()), applied, readOnly)
+	if errorCode(err) == f.table.dialect.conflict {
 		return overtaken, err
 	}
-	if err != nil {
-		return failed, f.opError("check the seal", err)
+	if err := f.table.location.check(schema, err); err != nil {
+		return failed, f.opError("check the seal", applied.explain(err, time.Since(began), false))
 	}
 	if epoch != f.lease.Epoch() {
 		return refused, f.wrongSeal(epoch)
@@ -104,7 +110,7 @@ func (f *FenceOf[T, O]) attempt(ctx context.Context, options O, work func(T) err
 		if errors.Is(rollbackErr, sql.ErrTxDone) && txCtx.Err() == nil && !readOnly {
 			return inDoubt, f.unknownOutcome(fmt.Errorf("the function must leave Commit and Rollback to Tx: %w", err))
 		}
-		return failed, err
+		return failed, applied.explain(err, time.Since(began), rollbackErr != nil)
 	}
 
 	detach()
@@ -122,6 +128,7 @@ func (f *FenceOf[T, O]) attempt(ctx context.Context, options O, work func(T) err
 	})
 	defer stop()
 	unknown, err := f.table.dialect.commit(txCtx, tx)
+	err = applied.explain(err, time.Since(began), true)
 	switch {
 	case err == nil:
 		return committed, nil

@@ -4,8 +4,10 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"strconv"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"example.com/tenure"
@@ -63,6 +65,36 @@ func TestIdentify(t *testing.T) {
 			t.Errorf("%s: got %v, want a refusal with %q", c.version, err, c.refusal)
 		}
 	}
+}
+
+func TestSchemaNames(t *testing.T) {
+	for _, name := range []string{"", "a\x00b", "\xff", strings.Repeat("x", 64), strings.Repeat("ä", 32)} {
+		server := cannedServer{"SELECT version()": {"PostgreSQL 15.1"}}
+		_, err := open[*sql.Tx, *sql.TxOptions](t.Context(), server, []Option{Schema(name)})
+		if !errors.Is(err, tenure.ErrInvalid) || !strings.Contains(err.Error(), "Schema "+strconv.Quote(name)) {
+			t.Errorf("%q: got %v, want a refusal of that name", name, err)
+		}
+	}
+}
+
+func TestEvictionDelay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const ttl = 10 * time.Second
+		for timeout, want := range map[time.Duration]time.Duration{time.Minute: 5 * time.Second, 7 * time.Second: 5 * time.Second, 5 * time.Second: 4 * time.Second, 0: time.Millisecond} {
+			ctx, cancel := context.WithTimeout(t.Context(), timeout)
+			if got := evictionDelay(ctx, ttl, 0); got != want {
+				t.Errorf("with a timeout of %v, the first eviction comes after %v, want %v", timeout, got, want)
+			}
+			cancel()
+		}
+		var total time.Duration
+		for round := range maxEvictions {
+			total += evictionDelay(t.Context(), ttl, round)
+		}
+		if total >= ttl {
+			t.Errorf("the last eviction comes after %v", total)
+		}
+	})
 }
 
 func TestInvalidArguments(t *testing.T) {

@@ -3,7 +3,6 @@ package sqlfence
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 
 	"example.com/tenure"
@@ -12,8 +11,11 @@ import (
 
 // Seal makes the database refuse the former owners of the lease's key. It waits for their running
 // writes, so a transaction that starts afterwards sees all that they have committed. On PostgreSQL,
-// it terminates their connections once it has waited for half of the [IdleTimeout]. Call Seal in a
-// fleet's Open before you load the tenant. With a lock, pass [example.com/tenure/lock.Lease].
+// it terminates their connections once it has waited for half of the TTL, or less if the
+// [IdleTimeout], a timeout of the connection or the deadline of ctx is shorter. That also happens
+// if ctx is cancelled during the wait, after Seal has returned.
+//
+// Call Seal in a fleet's Open before you load the tenant. With a lock, pass [example.com/tenure/lock.Lease].
 //
 // The error matches [tenure.ErrFenced] if the lease is not held, or if the database knows a later
 // owner. After any other error, you can call Seal again with the same lease, but not inside Tx.
@@ -26,7 +28,7 @@ func (t *TableOf[T, O]) Seal(ctx context.Context, lease *holder.Lease) (*FenceOf
 	var stored seal
 	// The second gate check stops a paused owner whose successor's row has since been deleted.
 	err := lease.Do(ctx, func(ctx context.Context) (err error) {
-		stored, err = t.takeOver(ctx, lease, l)
+		stored, err = t.takeOver(ctx, lease, idle)
 		return err
 	})
 	if err != nil {
@@ -34,8 +36,9 @@ func (t *TableOf[T, O]) Seal(ctx context.Context, lease *holder.Lease) (*FenceOf
 	}
 	if stored.epoch != lease.Epoch() || stored.owner != lease.Owner() {
 		return nil, refusal(lease, fmt.Errorf("the table tenure_fence has epoch %d of %s, although this lease is still valid: "+
-			"if that persists, another cluster uses or has used this table; give each cluster its own schema, or recover this one with --epoch-above",
-			stored.epoch, tenure.Quote(stored.owner)))
+			"if that persists, another cluster has written to it; if that cluster still uses this database, give each cluster its own table with sqlfence.Schema; "+
+			"once only this cluster uses the table, as after a restored dump or an earlier test, run DELETE FROM %v",
+			stored.epoch, tenure.Quote(stored.owner), t.location))
 	}
 	return &FenceOf[T, O]{table: t, lease: lease, limits: l}, nil
 }
@@ -46,35 +49,6 @@ type seal struct {
 	owner string
 }
 
-// takeOver raises the seal, and evicts a former owner that blocks it. No timeout of PostgreSQL
-// covers a client that stops in the middle of a request, such as a batch or a COPY.
-func (t *TableOf[T, O]) takeOver(ctx context.Context, lease *holder.Lease, l limits) (seal, error) {
-	patient := limits{idle: l.idle, lockWait: tenure.MaxTTL}
-	if t.dialect.evict == "" {
-		return t.raise(ctx, lease, patient)
-	}
-	stored, err := t.raise(ctx, lease, l)
-	if sqlState(err) != lockTimeout {
-		return stored, err
-	}
-	evictErr := t.evict(ctx, lease, l) // Without the right to do so, waiting can still succeed.
-	stored, err = t.raise(ctx, lease, patient)
-	if err != nil {
-		return seal{}, errors.Join(err, evictErr)
-	}
-	return stored, nil
-}
-
-func (t *TableOf[T, O]) evict(ctx context.Context, lease *holder.Lease, l limits) error {
-	var defaults O
-	_, tx, err := t.pool.begin(ctx, defaults, l)
-	if err != nil {
-		return err
-	}
-	defer tx.end(ctx)
-	return tx.exec(ctx, t.dialect.evict, []byte(lease.Key()), lease.Epoch())
-}
-
 // raise stores the lease's seal if its epoch is the highest, and returns the seal that is then stored.
 func (t *TableOf[T, O]) raise(ctx context.Context, lease *holder.Lease, l limits) (seal, error) {
 	var defaults O
@@ -83,16 +57,21 @@ func (t *TableOf[T, O]) raise(ctx context.Context, lease *holder.Lease, l limits
 		return seal{}, err
 	}
 	defer tx.end(ctx)
-	if err := t.dialect.prepareSeal(ctx, tx, l); err != nil {
+	q := t.location.on(tx)
+	if err := t.location.check(t.dialect.prepareSeal(ctx, q, l)); err != nil {
 		return seal{}, err
 	}
 	key := []byte(lease.Key())
-	if err := tx.exec(ctx, t.dialect.raise, key, lease.Epoch(), []byte(lease.Owner())); err != nil {
-		return seal{}, err
+	err = q.exec(ctx, t.dialect.raise, key, lease.Epoch(), []byte(lease.Owner()))
+	if err != nil && interrupted.MatchString(errorCode(err)) {
+		return seal{}, fmt.Errorf("%w: %w", errBlocked, err)
+	}
+	if err != nil {
+		return seal{}, t.location.explain(err)
 	}
 	var epoch uint64
 	var owner []byte
-	if err := tx.queryRow(ctx, t.dialect.read, key).Scan(&epoch, &owner); err != nil {
+	if err := q.queryRow(ctx, t.dialect.read, key).Scan(&epoch, &owner); err != nil {
 		return seal{}, err
 	}
 	return seal{epoch, string(owner)}, tx.commit(ctx)

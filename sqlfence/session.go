@@ -22,7 +22,7 @@ type sessionPool struct {
 // commit immediately, without the row lock.
 func newSessionPool(db *sql.DB, timeouts []string) sessionPool {
 	p := sessionPool{
-		sqlPool: sqlPool{db},
+		sqlPool: sqlPool{db: db},
 		change:  `SET @tenure_autocommit = @@autocommit, autocommit = 0`,
 		restore: `SET autocommit = @tenure_autocommit`,
 	}

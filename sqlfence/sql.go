@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
+	"strings"
 
 	"example.com/tenure"
 )
@@ -26,7 +27,7 @@ func Open(ctx context.Context, db *sql.DB, options ...Option) (*Table, error) {
 		return nil, fmt.Errorf("sqlfence: open the database of %T: %w", db.Driver(), err)
 	}
 	if t.dialect == postgres {
-		t.pool = sqlPool{db}
+		t.pool = sqlPool{db: db, probe: strings.HasSuffix(fmt.Sprintf("%T", db.Driver()), "pgdriver.Driver")}
 	} else {
 		t.pool = newSessionPool(db, t.dialect.sessionTimeouts)
 	}
@@ -35,11 +36,14 @@ func Open(ctx context.Context, db *sql.DB, options ...Option) (*Table, error) {
 
 type sqlPool struct {
 	db *sql.DB
+	// probe is set for bun's driver, whose Commit returns nil although the server has rolled back
+	// a transaction with a failed statement. Any other statement reveals that failure.
+	probe bool
 }
 
 func (p sqlPool) begin(ctx context.Context, options *sql.TxOptions, _ limits) (*sql.Tx, transaction, error) {
 	tx, err := p.db.BeginTx(ctx, options)
-	return tx, sqlTx{sqlQuerier{tx}, tx}, err
+	return tx, sqlTx{sqlQuerier{tx}, tx, p.probe}, err
 }
 
 func (sqlPool) readOnly(options *sql.TxOptions) bool {
@@ -48,10 +52,16 @@ func (sqlPool) readOnly(options *sql.TxOptions) bool {
 
 type sqlTx struct {
 	sqlQuerier
-	tx *sql.Tx
+	tx    *sql.Tx
+	probe bool
 }
 
-func (t sqlTx) commit(context.Context) error {
+func (t sqlTx) commit(ctx context.Context) error {
+	if t.probe {
+		if err := t.exec(ctx, `SELECT 1`); err != nil {
+			return err
+		}
+	}
 	return t.tx.Commit()
 }
 

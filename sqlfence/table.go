@@ -2,7 +2,6 @@ package sqlfence
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
@@ -13,16 +12,32 @@ import (
 // database library, and O is the type of a transaction's options. Its methods are safe for
 // concurrent use, and it does not need to be closed.
 type TableOf[T, O any] struct {
-	pool    pool[T, O]
-	dialect *dialect
-	options options
+	pool     pool[T, O]
+	dialect  *dialect
+	location location
+	options  options
 }
 
 // An Option changes a default of [Open] or [OpenPgx].
 type Option func(*options)
 
 type options struct {
-	idle time.Duration // 0 for the TTL of each lease
+	idle   time.Duration // 0 for the TTL of each lease
+	schema string
+	named  bool // whether Schema was called, even with ""
+}
+
+// Schema names the schema of the table tenure_fence, or its database on MySQL and MariaDB. The schema
+// must exist. Pass the name as the server stores it, without quotes. A program needs this option if
+// it changes search_path or runs USE, or if it shares a database with another cluster.
+//
+// By default, the table is the one that a connection of the pool finds during Open. Seal and Tx
+// then fail on a connection that finds another table, or none. All replicas must use the same table.
+func Schema(name string) Option {
+	return func(o *options) {
+		o.schema = name
+		o.named = true
+	}
 }
 
 // IdleTimeout sets the time after which the server ends a transaction whose client is silent, so
@@ -31,7 +46,8 @@ type options struct {
 //
 // A statement may wait for a lock for half of that time. Otherwise, the transactions of a paused
 // owner that queue for one row would time out one after the other. A stricter timeout of the
-// connection stays in force.
+// connection stays in force. On PostgreSQL, neither limit applies to a read-only transaction, and a
+// value above the TTL does not delay a successor.
 func IdleTimeout(d time.Duration) Option {
 	return func(o *options) { o.idle = d }
 }
@@ -50,31 +66,12 @@ func open[T, O any](ctx context.Context, db querier, with []Option) (*TableOf[T,
 	if err != nil {
 		return nil, err
 	}
-	if err := ensureTable(ctx, db, d); err != nil {
+	if err := checkSchemaName(d, o.schema); o.named && err != nil {
 		return nil, err
 	}
-	return &TableOf[T, O]{dialect: d, options: o}, nil
-}
-
-// ensureTable looks for the table first, because even CREATE TABLE IF NOT EXISTS needs the right
-// to create tables.
-func ensureTable(ctx context.Context, db querier, d *dialect) error {
-	var layout string
-	if err := db.queryRow(ctx, d.describe).Scan(&layout); err != nil {
-		return fmt.Errorf("look for the table tenure_fence: %w", err)
+	found, err := locate(ctx, db, d, o.schema)
+	if err != nil {
+		return nil, err
 	}
-	if layout == "" {
-		// On PostgreSQL, this fails if another replica creates the table at the same time.
-		createErr := db.exec(ctx, d.create)
-		err := db.queryRow(ctx, d.describe).Scan(&layout)
-		err = errors.Join(createErr, err)
-		if layout == "" && err != nil {
-			return fmt.Errorf("create the table tenure_fence: %w; if this user may not create tables, run %q in a migration, and grant SELECT, INSERT and UPDATE", err, d.create)
-		}
-	}
-	if layout != d.layout {
-		value := fmt.Sprintf(`tenure_fence, whose column "name" has the type %q`, layout)
-		return &tenure.InvalidError{Field: "table", Value: value, Bound: fmt.Sprintf("created with %q", d.create)}
-	}
-	return nil
+	return &TableOf[T, O]{dialect: d, location: found, options: o}, nil
 }
