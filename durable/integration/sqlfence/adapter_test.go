@@ -49,6 +49,9 @@ func (s *site) tryOpen(options ...sqlfence.Option) (*table, error) {
 		return s.openPgx(options)
 	}
 	db := s.db()
+	if s.beforeOpen != "" {
+		must(s, errorOf(db.Exec(s.beforeOpen)))
+	}
 	seals, err := sqlfence.Open(s.Context(), db, options...)
 	seal := func(ctx context.Context, lease *holder.Lease) (*owner, error) {
 		fence, err := seals.Seal(ctx, lease)
@@ -83,6 +86,10 @@ func (s *site) pgxPool() *pgxpool.Pool {
 
 func (s *site) openPgx(options []sqlfence.Option) (*table, error) {
 	pool := s.pgxPool()
+	exec := func(statement string) error { return errorOf(pool.Exec(s.Context(), statement)) }
+	if s.beforeOpen != "" {
+		must(s, exec(s.beforeOpen))
+	}
 	seals, err := sqlfence.OpenPgx(s.Context(), pool, options...)
 	seal := func(ctx context.Context, lease *holder.Lease) (*owner, error) {
 		fence, err := seals.Seal(ctx, lease)
@@ -91,7 +98,7 @@ func (s *site) openPgx(options []sqlfence.Option) (*table, error) {
 		}}, err
 	}
 	text := func(query string, result *string) error { return pool.QueryRow(s.Context(), query).Scan(result) }
-	return &table{seal, session{text: text}}, err
+	return &table{seal, session{exec: exec, text: text}}, err
 }
 
 func pgxOptions(o sql.TxOptions) (native pgx.TxOptions) {

@@ -26,7 +26,11 @@ func (s *site) succeed(seals *table) {
 
 // patience returns a context that ends before MySQL's default timeouts do.
 func (s *site) patience() context.Context {
-	ctx, cancel := context.WithTimeout(s.Context(), 45*time.Second)
+	return s.within(45 * time.Second)
+}
+
+func (s *site) within(d time.Duration) context.Context {
+	ctx, cancel := context.WithTimeout(s.Context(), d)
 	s.Cleanup(cancel)
 	return ctx
 }

@@ -110,7 +110,7 @@ func TestSealDuringTheCheckIsNoSerializationFailure(t *testing.T) {
 }
 
 func TestTransactionsDoNotOvertakeAWaitingSeal(t *testing.T) {
-	each(t, all, func(s *site) {
+	each(t, interruptible, func(s *site) {
 		seals := s.open()
 		former := s.own(seals)
 		resume := s.pauseInside(former, insert(1))

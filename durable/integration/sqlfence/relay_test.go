@@ -60,12 +60,13 @@ func forward(from, to net.Conn, pass func([]byte) bool) {
 	}
 }
 
+var commitRequest = regexp.MustCompile(`(?i)[\x00-\x1f]commit\x00?$`)
+
 // interceptCommits returns a function that sets what happens to the next commit's response.
 func (s *site) interceptCommits() (onNext func(func() bool)) {
-	commit := regexp.MustCompile(`(?i)[\x00-\x1f]commit\x00?$`)
 	var next atomic.Pointer[func() bool]
 	s.relay(func(request []byte) func() bool {
-		if !commit.Match(request) {
+		if !commitRequest.Match(request) {
 			return nil
 		}
 		if f := next.Swap(nil); f != nil {

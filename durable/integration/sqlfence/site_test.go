@@ -46,6 +46,8 @@ const (
 	onMySQL    = "^m"
 	direct     = "^(postgres|m)"
 	perServer  = "-(pgx|mysql)$"
+
+	interruptible = "-(pgx|pgxpool|pq|mysql)$" // bun's driver ignores a cancellation during a statement.
 )
 
 // A site is a new database with the table item, and a new cluster in memory.
@@ -54,6 +56,8 @@ type site struct {
 	target
 	addr, user, database string
 	connections          int
+	ttl                  time.Duration
+	beforeOpen           string // a statement that runs on a new pool before Open
 	admin                *sql.DB
 	cluster              *holdertest.Store
 }
@@ -89,7 +93,7 @@ func (t target) either(postgres, mysql string) string {
 }
 
 func newSite(t testing.TB, target target) *site {
-	s := &site{TB: t, target: target, addr: target.address(), connections: 16, cluster: holdertest.NewStore(nil)}
+	s := &site{TB: t, target: target, addr: target.address(), connections: 16, ttl: time.Minute, cluster: holdertest.NewStore(nil)}
 	s.user = s.either("postgres", "root")
 	s.database = s.either("postgres", "")
 	if s.server == "pgbouncer" {
@@ -115,10 +119,7 @@ func (s *site) dsn() string {
 
 // db returns a new pool with the site's current settings.
 func (s *site) db() *sql.DB {
-	driver := s.either("pgx", "mysql")
-	if s.library == "pq" {
-		driver = "postgres"
-	}
+	driver := map[string]string{"pgx": "pgx", "pgxpool": "pgx", "pq": "postgres", "bun": "pg", "mysql": "mysql"}[s.library]
 	db, err := sql.Open(driver, s.dsn())
 	must(s, err)
 	db.SetMaxOpenConns(s.connections)
@@ -171,7 +172,7 @@ type stoppedClock struct{ tenure.Clock }
 func (stoppedClock) Now() time.Duration { return time.Second }
 
 func (s *site) holder() *holder.Holder {
-	h, err := holder.New(holder.Config{Store: s.cluster, Replica: "r", TTL: time.Minute, Clock: stoppedClock{tenure.MonotonicClock()}})
+	h, err := holder.New(holder.Config{Store: s.cluster, Replica: "r", TTL: s.ttl, Clock: stoppedClock{tenure.MonotonicClock()}})
 	must(s, err)
 	s.Cleanup(func() { must(s, h.Close(context.Background())) })
 	return h
@@ -204,7 +205,12 @@ func (s *site) open(options ...sqlfence.Option) *table {
 // own acquires and seals the key "k".
 func (s *site) own(t *table) *owner {
 	s.Helper()
-	o, err := t.seal(s.Context(), s.acquire("k"))
+	return s.ownKey(t, "k")
+}
+
+func (s *site) ownKey(t *table, key string) *owner {
+	s.Helper()
+	o, err := t.seal(s.Context(), s.acquire(key))
 	must(s, err)
 	return o
 }
