@@ -5,11 +5,13 @@
 //	GET /USER         returns the wishes, one per line
 //
 // The router in wishes.go knows nothing of Tenure. replica.go has the code that Tenure adds, and
-// docs/guides/service.md explains it.
+// docs/guides/service.md explains it. With --read-db, the service's own pool may only read, so a
+// write outside the fence fails immediately.
 package main
 
 import (
 	"context"
+	"database/sql"
 	"flag"
 	"log"
 
@@ -24,28 +26,23 @@ import (
 
 func main() {
 	url := flag.String("db", "", "PostgreSQL `URL` of the service's tables")
+	readURL := flag.String("read-db", "", "`URL` of the same database for a role that may only read, used outside fenced transactions (default: --db)")
 	options := service.Parse()
 	options.Schemes = durable.Schemes{"postgres": store.Open}
 	if *url == "" || flag.NArg() > 0 {
 		log.Fatal("set --db, and no arguments; see --help")
 	}
-	if err := run(service.SignalContext(), *url, options); err != nil {
+	if err := run(service.SignalContext(), *url, *readURL, options); err != nil {
 		log.Fatal(err)
 	}
 }
 
-func run(ctx context.Context, url string, options *service.Options) error {
-	orm, err := gorm.Open(postgres.Open(url))
-	if err != nil {
-		return err
-	}
-	db, err := orm.DB()
+func run(ctx context.Context, url, readURL string, options *service.Options) error {
+	orm, db, err := connect(url)
 	if err != nil {
 		return err
 	}
 	defer db.Close()
-	db.SetMaxOpenConns(16)
-	db.SetMaxIdleConns(16)
 	if err := migrate(orm.WithContext(ctx)); err != nil {
 		return err
 	}
@@ -53,6 +50,28 @@ func run(ctx context.Context, url string, options *service.Options) error {
 	if err != nil {
 		return err
 	}
+	if readURL != "" { // From here on, only the fence has the pool that may write.
+		var reader *sql.DB
+		orm, reader, err = connect(readURL)
+		if err != nil {
+			return err
+		}
+		defer reader.Close()
+	}
 	s := &server{orm: orm, seals: seals}
 	return s.serve(ctx, options)
+}
+
+func connect(url string) (*gorm.DB, *sql.DB, error) {
+	orm, err := gorm.Open(postgres.Open(url))
+	if err != nil {
+		return nil, nil, err
+	}
+	db, err := orm.DB()
+	if err != nil {
+		return nil, nil, err
+	}
+	db.SetMaxOpenConns(16)
+	db.SetMaxIdleConns(16)
+	return orm, db, nil
 }

@@ -48,7 +48,7 @@ func await(t *testing.T, what string, done func() bool) {
 }
 
 // startFleet returns three ready replicas by their HTTP addresses, which also name their connections to the database.
-func startFleet(t *testing.T, url string) map[string]*os.Process {
+func startFleet(t *testing.T, url, readURL string) map[string]*os.Process {
 	nodes := []string{freeport.For(t), freeport.For(t), freeport.For(t)}
 	peers := "a=" + nodes[0] + ",b=" + nodes[1] + ",c=" + nodes[2]
 	replicas := make(map[string]*os.Process)
@@ -56,7 +56,7 @@ func startFleet(t *testing.T, url string) map[string]*os.Process {
 	for _, id := range []string{"a", "b", "c"} {
 		addr := freeport.For(t)
 		admin := freeport.For(t)
-		replica := exec.CommandContext(t.Context(), os.Args[0], "--db", url+"&application_name="+addr, "--store", url,
+		replica := exec.CommandContext(t.Context(), os.Args[0], "--db", url+"&application_name="+addr, "--read-db", readURL, "--store", url,
 			"--id", id, "--peers", peers, "--http", addr, "--admin", admin, "--data", t.TempDir())
 		replica.Env = append(os.Environ(), "WISHLIST_REPLICA=1")
 		replica.Stderr = t.Output()
@@ -94,12 +94,25 @@ func TestOwnerIsStoppedInsideATransaction(t *testing.T) {
 	db, err := sql.Open("pgx", url)
 	must(t, err)
 	defer db.Close()
-	_, err = db.Exec("CREATE SCHEMA " + schema)
+	_, err = db.Exec(strings.ReplaceAll(`CREATE SCHEMA $S; CREATE USER $S; GRANT USAGE ON SCHEMA $S TO $S;
+		ALTER DEFAULT PRIVILEGES IN SCHEMA $S GRANT SELECT ON TABLES TO $S`, "$S", schema))
 	must(t, err)
-	replicas := startFleet(t, url)
+	readURL := strings.Replace(url, "postgres@", schema+"@", 1)
+	replicas := startFleet(t, url, readURL)
 	entry := addressOtherThan("", replicas)
 	if _, ok := fetch("POST", entry, "/ann/kite"); !ok {
 		t.Fatal("the first write has failed")
+	}
+	var loads int
+	must(t, db.QueryRow(`SELECT count(*) FROM pg_stat_activity WHERE usename = $1 AND query LIKE '%wishes%'`, schema).Scan(&loads))
+	if loads == 0 {
+		t.Error("the service has not loaded the wishes with the role that may only read")
+	}
+	orm, reader, err := connect(readURL)
+	must(t, err)
+	defer reader.Close()
+	if err := orm.Create(&Wish{UserID: "ann"}).Error; err == nil || !strings.Contains(err.Error(), "permission denied") {
+		t.Errorf("a write outside the fence got %v", err)
 	}
 
 	// A table lock keeps the next insert waiting until its process has been stopped.
