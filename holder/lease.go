@@ -254,7 +254,7 @@ func (l *Lease) fenced() *tenure.FencedError {
 }
 
 func (l *Lease) fencedFor(reason tenure.FenceReason, cause error) *tenure.FencedError {
-	return &tenure.FencedError{Key: l.key, Owner: l.holder.owner, Epoch: l.epoch, Reason: reason, Err: cause}
+	return &tenure.FencedError{Key: l.options.userKey(l.key), Owner: l.holder.owner, Epoch: l.epoch, Reason: reason, Err: cause}
 }
 
 // Do calls f between two passes of the gate. nil means that f returned nil and

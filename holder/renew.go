@@ -248,7 +248,7 @@ func (h *Holder) lose(l *Lease, cause error) {
 	h.figures.lost++
 	h.endCollection(l)
 	if h.warnings.allow(h.clock.Now()) {
-		h.log.Warn("lost a lease", "key", l.key, "epoch", l.epoch, "error", cause)
+		h.log.Warn("lost a lease", "key", l.options.userKey(l.key), "epoch", l.epoch, "error", cause)
 	}
 	h.finish(l, l.fencedFor(tenure.LeaseLost, cause))
 }

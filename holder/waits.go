@@ -38,6 +38,7 @@ type wait struct {
 	subject
 	since   time.Duration
 	queues  bool
+	silent  bool // it waits for a slot on behalf of other calls, which are logged
 	ended   atomic.Bool
 	failure atomic.Pointer[failure] // the latest one
 
@@ -114,7 +115,7 @@ func (ws *waits) long(now time.Duration) (long []*wait) {
 	seen := make(map[subject]bool)
 	for entry := ws.calls.Front(); entry != nil; entry = entry.Next() {
 		w := entry.Value.(*wait)
-		if now-w.since >= waitPeriod && !seen[w.subject] {
+		if now-w.since >= waitPeriod && !w.silent && !seen[w.subject] {
 			seen[w.subject] = true
 			long = append(long, w)
 		}

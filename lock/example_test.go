@@ -31,3 +31,27 @@ func ExampleLocks_Campaign() {
 	// leading with token 1
 	// <nil>
 }
+
+// Up to five callers, in all processes together, hold the key at the same time.
+func ExampleLimit() {
+	h, err := holder.New(holder.Config{Store: holdertest.NewStore(nil), Replica: "worker-3"})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer h.Close(context.Background())
+	locks := lock.New(h)
+
+	for range 3 {
+		ctx := context.Background()
+		ctx, unlock, err := locks.Lock(ctx, "export", lock.Limit(5))
+		if err != nil {
+			log.Fatal(err)
+		}
+		defer unlock()
+		fmt.Println("holding", lock.Lease(ctx).Key())
+	}
+	// Output:
+	// holding export
+	// holding export#tenure-slot-1
+	// holding export#tenure-slot-2
+}

@@ -9,23 +9,26 @@ import (
 	"example.com/tenure/holder"
 )
 
-// queue waits for the key, unless ctx would be cancelled before the key is free.
-func (l *Locks) queue(ctx context.Context, key string, options ...holder.Option) (*holder.Lease, error) {
+// acquireUnlessReentrant acquires a slot, unless ctx holds the key and would be cancelled at its unlock.
+func (s slots) acquireUnlessReentrant(ctx context.Context, m mode) (*holder.Lease, error) {
 	for h := holdingOf(ctx); h != nil; h = h.outer {
-		if h.lease.Key() != key || !cancelledWith(ctx, h.done) {
+		if h.key != s.key || !cancelledWith(ctx, h.done) {
 			continue
 		}
-		// The outer lock can be of another holder, and so of another cluster. Only the key's owner shows that.
-		lease, err := l.holder.Acquire(ctx, key, options...)
-		if err == nil || ctx.Err() != nil {
-			return lease, err
-		}
+		// The outer lock can be of another holder, and so of another cluster. Only the slot's owner shows that.
+		lease, err := s.acquireSlot(ctx, h.lease.Key(), try)
 		var held *tenure.HeldError
-		if errors.As(err, &held) && held.Record.Owner == h.lease.Owner() {
-			return nil, &tenure.InvalidError{Field: "key", Value: tenure.Quote(key), Bound: "a key that the context has not locked already, because locks are not reentrant"}
+		reenters := errors.As(err, &held) && held.Record.Owner == h.lease.Owner()
+		switch {
+		case err == nil && lease.Key() != s.key:
+			release(lease) // this slot can be above the call's limit
+		case err == nil || ctx.Err() != nil || reenters && m == try:
+			return lease, err
+		case reenters:
+			return nil, &tenure.InvalidError{Field: "key", Value: tenure.Quote(s.key), Bound: "a key that the context has not locked already, because locks are not reentrant"}
 		}
 	}
-	return l.holder.AcquireWait(ctx, key, options...)
+	return s.acquire(ctx, m)
 }
 
 // cancelledWith reports whether ctx inherits the cancellation of the context with that Done channel.

@@ -1,0 +1,131 @@
+package lock
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strconv"
+
+	"example.com/tenure"
+	"example.com/tenure/holder"
+	"example.com/tenure/internal/permit"
+	"example.com/tenure/internal/slotkey"
+)
+
+const maxLimit = 256
+
+// Limit lets up to n callers hold the key at the same time. Each of them has a lease on one of n
+// slots. Slot 0 is the key itself, and slot I is the key KEY#tenure-slot-I. A token or a fence
+// therefore covers only one slot, and [AtLeast] keeps only one slot locked.
+//
+// If callers pass different limits, the largest one applies. A lock without this option has the
+// limit 1. A call tries the slots one after another, so it can send n requests before it queues or
+// is refused. Waiting callers do not starve, but are not served in strict order.
+//
+// If n is not from 1 to 256, or a slot's key would be longer than [tenure.MaxKeyBytes], the call
+// returns a [*tenure.InvalidError].
+func Limit(n int) Option { return func(o *options) { o.limit = n } }
+
+// slots are the keys of one lock, as one holder acquires them.
+type slots struct {
+	holder *holder.Holder
+	key    string
+	limit  int
+	kind   holder.Option
+}
+
+func (s slots) validate() error {
+	if s.limit == 1 {
+		return nil // the holder validates the key
+	}
+	if s.limit < 1 || s.limit > maxLimit {
+		return &tenure.InvalidError{Key: s.key, Field: "limit", Value: strconv.Itoa(s.limit), Bound: fmt.Sprint("from 1 to ", maxLimit)}
+	}
+	if room := tenure.MaxKeyBytes - len(slotkey.Of("", s.limit-1)); len(s.key) > room {
+		return &tenure.InvalidError{Field: "key", Value: fmt.Sprintf("%d bytes, %.32q...", len(s.key), s.key),
+			Bound: fmt.Sprintf("at most %d bytes, to leave room for the suffixes of %d slots", room, s.limit)}
+	}
+	return tenure.ValidateKey(s.key)
+}
+
+// acquire returns the lease of one slot.
+func (s slots) acquire(ctx context.Context, m mode) (*holder.Lease, error) {
+	if s.limit == 1 {
+		return s.acquireSlot(ctx, s.key, m)
+	}
+	lease, err := s.tryEach(ctx)
+	if err == nil || m == try || ctx.Err() != nil {
+		return lease, err
+	}
+	return s.wait(ctx)
+}
+
+// acquireSlot acquires the slot with that key. Its error names the lock's key.
+func (s slots) acquireSlot(ctx context.Context, slot string, m mode) (*holder.Lease, error) {
+	acquire := s.holder.Acquire
+	if m == queue {
+		acquire = s.holder.AcquireWait
+	}
+	options := holder.OneOff | holder.Presence | s.kind
+	if slot == s.key {
+		return acquire(ctx, slot, options)
+	}
+	lease, err := acquire(ctx, slot, options|permit.Slot)
+	if key := keyField(err); key != nil && *key == slot {
+		*key = s.key
+	}
+	return lease, err
+}
+
+// keyField returns the field in which an acquire's error has its key, or nil.
+func keyField(err error) *string {
+	switch err := err.(type) {
+	case *tenure.HeldError:
+		return &err.Record.Key
+	case *tenure.UnavailableError:
+		return &err.Key
+	case *tenure.InvalidError:
+		return &err.Key
+	case *tenure.LostError:
+		return &err.Key
+	}
+	return nil
+}
+
+// tryEach returns the first free slot. It never holds two, which could refuse another caller.
+func (s slots) tryEach(ctx context.Context) (*holder.Lease, error) {
+	var refusal error  // of slot 0
+	contended := false // the cluster has refused a slot, which an outage cannot explain
+	for _, slot := range s.order() {
+		lease, err := s.acquireSlot(ctx, slotkey.Of(s.key, slot), try)
+		var held *tenure.HeldError
+		switch {
+		case errors.As(err, &held):
+			contended = contended || held.Record.Held && held.Record.Owner != s.holder.Owner()
+		case contended && errors.Is(err, context.DeadlineExceeded):
+			return nil, fmt.Errorf("%w; each slot that was tried before was %w", err, tenure.ErrHeld)
+		default:
+			return lease, err
+		}
+		if slot == 0 {
+			refusal = err
+		}
+	}
+	return nil, fmt.Errorf("none of the %d slots is free: %w", s.limit, refusal)
+}
+
+// maxOrdered is the largest limit whose slots are tried in ascending order.
+const maxOrdered = 16
+
+// order returns the slots in the order in which to try them. In ascending order, a caller moves past
+// a slot only if another caller stays there, so it is refused only if there are more callers than slots.
+// A random order can miss a slot that is freed meanwhile, but needs far fewer requests for a large limit.
+func (s slots) order() []int {
+	order := rand.Perm(s.limit)
+	if s.limit <= maxOrdered {
+		slices.Sort(order)
+	}
+	return order
+}
