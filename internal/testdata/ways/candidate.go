@@ -108,16 +108,17 @@ func (h *history) has(matches func(term) bool) bool {
 	return slices.ContainsFunc(h.terms, matches)
 }
 
-// overlap returns two terms that overlap. The contenders must have stopped.
-func (h *history) overlap() (a, b term, found bool) {
-	for i, a := range h.terms {
-		for _, b := range h.terms[i+1:] {
-			if a.from.Before(b.to) && b.from.Before(a.to) {
-				return a, b, true
-			}
+// overlap returns the largest set of terms that share an instant. The contenders must have stopped.
+func (h *history) overlap() (largest []term) {
+	for _, newest := range h.terms {
+		running := slices.DeleteFunc(slices.Clone(h.terms), func(t term) bool {
+			return t != newest && (t.from.After(newest.from) || !t.from.Before(newest.to) || !t.to.After(newest.from))
+		})
+		if len(running) > len(largest) {
+			largest = running
 		}
 	}
-	return a, b, false
+	return largest
 }
 
 // sleep returns false if ctx is cancelled first.

@@ -16,8 +16,11 @@ func (c *contest) check(t *testing.T) {
 	t.Logf("the partition began at %s, and the cluster was replaced after %v", c.cutAt.Format(clockFormat), c.sinceCut(c.replacedAt))
 	for _, e := range c.entries {
 		t.Run(e.Name, func(t *testing.T) {
-			if a, b, found := e.history.overlap(); found {
-				t.Errorf("two owners: %s, and %s", c.describe(a), c.describe(b))
+			switch owners, limit := e.history.overlap(), max(e.Owners, 1); {
+			case len(owners) > limit:
+				t.Errorf("%d owners, including this one: %s", len(owners), c.describe(owners[len(owners)-1]))
+			case len(owners) < limit:
+				t.Errorf("inconclusive: the key never had %d owners", limit)
 			}
 			if !e.heldInOld || !e.history.has(c.onOldSide) {
 				t.Error("inconclusive: the old side did not own the key when the partition began")

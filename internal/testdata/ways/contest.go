@@ -127,6 +127,7 @@ func (c *contest) run(t *testing.T, start starter, addrs []string, networkOf fun
 		return e.heldInOld && e.history.has(func(term) bool { return true })
 	})
 	c.contend(ctx, &contenders, second)
+	time.Sleep(time.Second) // The old side takes both slots of a lock with a limit.
 	c.contend(ctx, &contenders, third)
 	time.Sleep(2 * time.Second)
 

@@ -22,6 +22,8 @@ type Way struct {
 	Integration string
 	// RealTime says that the way needs sockets or processes, so that [InVirtualTime] omits it.
 	RealTime bool
+	// Owners is how many replicas may own the key together, if that is more than one.
+	Owners int
 	// Contend is nil if the test supplies it.
 	Contend Contender
 }
@@ -48,6 +50,8 @@ var Table = []Way{
 	{Name: "AtLeast", Uses: "lock.AtLeast", Contend: locked((*lock.Locks).TryLock, held, lock.AtLeast(4*time.Second))},
 	{Name: "WaitAtMost", Uses: "lock.WaitAtMost", Contend: locked((*lock.Locks).Lock, held, lock.WaitAtMost(3*time.Second))},
 	{Name: "WaitAtMost without a wait", Uses: "lock.Lease", Contend: locked((*lock.Locks).Lock, leaseHeld, lock.WaitAtMost(0))},
+	{Name: "Limit", Uses: "lock.Limit", Owners: 2, Contend: locked((*lock.Locks).Lock, held, lock.Limit(2))},
+	{Name: "TryLock with a limit", Owners: 2, Contend: locked((*lock.Locks).TryLock, held, lock.Limit(2))},
 	{Name: "Campaign", Uses: "lock.Locks.Campaign", Contend: campaign},
 	{Name: "a lock on a wrapped store", Uses: "lock.New", Contend: onWrapper(locked((*lock.Locks).Lock, held))},
 	{Name: "a lock on client.Dial", Contend: onDialed(locked((*lock.Locks).TryLock, held))},
