@@ -34,9 +34,9 @@ func TestMain(m *testing.M) {
 // system under the names that are promised, and writes what it measured.
 func TestTinyRun(t *testing.T) {
 	if testing.Short() {
-		t.Skip("starts nine server processes")
+		t.Skip("starts server processes")
 	}
-	o := options{tiny: true, out: t.TempDir(), only: "cycle,handover,request"}
+	o := options{tiny: true, out: t.TempDir(), only: "cycle,locks,handover,request"}
 	if err := o.run(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -50,6 +50,7 @@ func TestTinyRun(t *testing.T) {
 	}
 	for _, want := range []string{
 		"cycle/1 tenure 1/s", "cycle/1 etcd 1/s", "cycle/1 etcd-own-lease 1/s",
+		"locks/own-key/3 tenure 1/s", "locks/one-key/3 etcd 1/s", "locks/own-key/3/vs-etcd-tuned tenure times",
 		"cycle/4/p99 tenure ms", "handover tenure ms", "handover etcd ms", "handover/commits tenure commits",
 		"request/owner/64 net/http 1/s", "request/forwarded/1/vs-reverse-proxy tenure times",
 		"request/forwarded-tls/get-500kB/cpu-over-reverse-proxy-tuned tenure times as long",

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"example.com/tenure/bench/internal/lockers"
 	"example.com/tenure/internal/freeport"
 )
 
@@ -96,6 +97,9 @@ func (c *Cluster) WaitReady(ctx context.Context) error {
 func (c *Cluster) States(collect bool) ([]State, error) {
 	return c.each(question{Collect: collect})
 }
+
+// Lock runs a load in all server processes concurrently.
+func (c *Cluster) Lock(load lockers.Load) ([]State, error) { return c.each(question{Locks: &load}) }
 
 // Profile has each server profile its processor time to a file in dir, for the
 // ten seconds to come.

@@ -8,6 +8,11 @@ import (
 	"os"
 	"runtime"
 	"runtime/debug"
+
+	"go.etcd.io/etcd/server/v3/etcdserver/api/v3client"
+
+	"example.com/tenure/bench/internal/laps"
+	"example.com/tenure/bench/internal/lockers"
 )
 
 // A server is what runs in a server process.
@@ -36,6 +41,8 @@ func open(sp spec) (server, error) {
 	switch sp.Kind {
 	case Tenure, TenureWAL:
 		return openTenure(sp)
+	case Embedded:
+		return openEmbedded(sp)
 	case Etcd:
 		return openEtcd(sp)
 	}
@@ -53,11 +60,31 @@ func answer(sp spec, s server, in io.Reader, out io.Writer) error {
 		if q.Profile != "" {
 			go Profile(q.Profile)
 		}
-		if err := encoder.Encode(state(sp, s, q)); err != nil {
+		lap, err := lock(s, q.Locks)
+		if err != nil {
+			return err
+		}
+		st := state(sp, s, q)
+		st.Lap = lap
+		if err := encoder.Encode(st); err != nil {
 			return err
 		}
 	}
 	return lines.Err()
+}
+
+// lock runs a load, if there is one.
+func lock(s server, load *lockers.Load) (laps.Lap, error) {
+	if load == nil {
+		return laps.Lap{}, nil
+	}
+	switch s := s.(type) {
+	case embeddedServer:
+		return load.OnTenure(s.replica.Locks())
+	case etcdServer:
+		return load.OnEtcd(v3client.New(s.etcd.Server))
+	}
+	return laps.Lap{}, fmt.Errorf("a server of type %T has no locks", s)
 }
 
 func state(sp spec, s server, q question) State {

@@ -1,9 +1,16 @@
 package cluster
 
+import (
+	"example.com/tenure/bench/internal/laps"
+	"example.com/tenure/bench/internal/lockers"
+)
+
 // The kinds of servers.
 const (
 	Tenure = "tenure"
 	Etcd   = "etcd"
+	// Embedded is a replica of package embedded, with voter seats.
+	Embedded = "embedded"
 )
 
 // ServeVerb is the first argument with which a process of this program is a
@@ -26,6 +33,8 @@ type question struct {
 	Collect bool `json:"collect,omitempty"`
 	// Profile has the next seconds of the processor profiled to a file.
 	Profile string `json:"profile,omitempty"`
+	// Locks has the server's own process lock keys before it responds.
+	Locks *lockers.Load `json:"locks,omitempty"`
 }
 
 // A State is what a server says of itself.
@@ -39,4 +48,6 @@ type State struct {
 	Written uint64 `json:"written"`
 	Disk    int64  `json:"disk"` // bytes of all files in the folder
 	Err     string `json:"err,omitempty"`
+	// Lap is the result of [Cluster.Lock].
+	Lap laps.Lap `json:"lap,omitzero"`
 }

@@ -3,7 +3,7 @@ package report
 import "strings"
 
 // workloads is the order in which results are shown.
-var workloads = []string{"app", "service", "stores", "overload", "alarms", "cycle", "gate", "renew", "failover", "busy", "handover", "expiry", "fleet",
+var workloads = []string{"app", "service", "stores", "overload", "alarms", "locks", "cycle", "gate", "renew", "failover", "busy", "handover", "expiry", "fleet",
 	"request", "demand", "drain", "scale-3", "scale-100", "failover-memory", "listing", "memory", "start", "snapshot", "watches", "stability"}
 
 // rank orders results by workload.

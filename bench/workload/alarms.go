@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"example.com/tenure/bench/contender"
+	"example.com/tenure/bench/internal/laps"
 	"example.com/tenure/bench/internal/replica"
 )
 
@@ -51,8 +52,8 @@ func (b *Bench) alarmLateness(ctx context.Context, s notesService) error {
 	if err != nil {
 		return err
 	}
-	b.Results.Add("alarms/lateness/p50", contender.Tenure, "ms", milliseconds(quantile(lateness, 0.5)))
-	b.Results.Add("alarms/lateness/p99", contender.Tenure, "ms", milliseconds(quantile(lateness, 0.99)))
+	b.Results.Add("alarms/lateness/p50", contender.Tenure, "ms", milliseconds(laps.Quantile(lateness, 0.5)))
+	b.Results.Add("alarms/lateness/p99", contender.Tenure, "ms", milliseconds(laps.Quantile(lateness, 0.99)))
 	return nil
 }
 

@@ -71,6 +71,7 @@ type Workload struct {
 // All are the workloads, in the order in which they run.
 var All = []Workload{
 	{"cycle", true, (*Bench).cycle},
+	{"locks", false, (*Bench).locks},
 	{"gate", true, (*Bench).gate},
 	{"handover", false, (*Bench).handover},
 	{"failover", false, (*Bench).failover},

@@ -5,14 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
-	"slices"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"example.com/tenure/bench/cluster"
 	"example.com/tenure/bench/contender"
+	"example.com/tenure/bench/internal/laps"
 )
 
 // rest is what the calm worker waits after each cycle. Without it even one worker
@@ -128,7 +126,7 @@ func (b *Bench) cycleOnce(ctx context.Context, e entrant, name string, workers i
 		return err
 	}
 	began := time.Now()
-	lap, err := run(ctx, e.cycler, workers, rest, b.Cycle)
+	lap, err := laps.Run(ctx, e.cycler.Cycle, workers, rest, b.Cycle)
 	if err != nil {
 		return fmt.Errorf("%s of %s: %w", name, e.system, err)
 	}
@@ -136,12 +134,12 @@ func (b *Bench) cycleOnce(ctx context.Context, e entrant, name string, workers i
 	if err != nil {
 		return err
 	}
-	b.logf("%s round %d: %-14s %8.0f/s  p50 %v  p99 %v  servers use %.2f cores", name, round+1, e.system, lap.rate,
-		lap.p50.Round(10*time.Microsecond), lap.p99.Round(10*time.Microsecond), (used-before).Seconds()/time.Since(began).Seconds())
-	b.Results.Add(name+"/failed", e.system, "cycles", float64(lap.failed))
-	b.Results.Add(name, e.system, "1/s", lap.rate)
-	b.Results.Add(name+"/p50", e.system, "ms", milliseconds(lap.p50))
-	b.Results.Add(name+"/p99", e.system, "ms", milliseconds(lap.p99))
+	b.logf("%s round %d: %-14s %8.0f/s  p50 %v  p99 %v  servers use %.2f cores", name, round+1, e.system, lap.Rate,
+		lap.P50.Round(10*time.Microsecond), lap.P99.Round(10*time.Microsecond), (used-before).Seconds()/time.Since(began).Seconds())
+	b.Results.Add(name+"/failed", e.system, "cycles", float64(lap.Failed))
+	b.Results.Add(name, e.system, "1/s", lap.Rate)
+	b.Results.Add(name+"/p50", e.system, "ms", milliseconds(lap.P50))
+	b.Results.Add(name+"/p99", e.system, "ms", milliseconds(lap.P99))
 	return nil
 }
 
@@ -150,63 +148,6 @@ func usedBy(c *cluster.Cluster) (time.Duration, error) {
 		return 0, nil
 	}
 	return c.CPU()
-}
-
-// A lap is what one run of cycles gave.
-type lap struct {
-	rate     float64 // cycles a second
-	p50, p99 time.Duration
-	failed   int // cycles, as when a change of leader leaves their outcome unknown
-}
-
-// failedMost is how many cycles of one run may fail.
-const failedMost = 1000
-
-// run has workers make cycles for so long, after a quarter of that to warm up, and
-// rest after each.
-func run(ctx context.Context, c contender.Cycler, workers int, rest, d time.Duration) (lap, error) {
-	var counts, over atomic.Bool
-	var failed atomic.Int64
-	var failure atomic.Pointer[error]
-	var wg sync.WaitGroup
-	took := make([][]time.Duration, workers)
-	for w := range workers {
-		wg.Go(func() {
-			for !over.Load() && failed.Load() < failedMost {
-				counted, began := counts.Load(), time.Now()
-				if err := c.Cycle(ctx, w); err != nil {
-					failed.Add(1)
-					failure.Store(&err)
-				} else if counted && !over.Load() {
-					took[w] = append(took[w], time.Since(began))
-				}
-				time.Sleep(rest)
-			}
-		})
-	}
-	time.Sleep(d / 4)
-	counts.Store(true)
-	began := time.Now()
-	time.Sleep(d)
-	over.Store(true)
-	elapsed := time.Since(began)
-	wg.Wait()
-	all := slices.Concat(took...)
-	slices.Sort(all)
-	l := lap{rate: float64(len(all)) / elapsed.Seconds(), p50: quantile(all, 0.5), p99: quantile(all, 0.99), failed: int(failed.Load())}
-	if err := failure.Load(); err != nil && l.failed >= failedMost {
-		return l, *err
-	}
-	return l, ctx.Err()
-}
-
-// quantile returns the value below which a part of the sorted ones are, 0 if
-// there are none.
-func quantile(sorted []time.Duration, part float64) time.Duration {
-	if len(sorted) == 0 {
-		return 0
-	}
-	return sorted[min(int(part*float64(len(sorted))), len(sorted)-1)]
 }
 
 func milliseconds(d time.Duration) float64 { return float64(d) / float64(time.Millisecond) }

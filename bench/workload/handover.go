@@ -13,6 +13,7 @@ import (
 	"example.com/tenure"
 	"example.com/tenure/bench/cluster"
 	"example.com/tenure/bench/contender"
+	"example.com/tenure/bench/internal/laps"
 )
 
 // handover measures how long it takes from the call of a release until the one
@@ -119,7 +120,7 @@ func (b *Bench) handoverOfTenure(ctx context.Context, c *cluster.Cluster, system
 
 func middle(d []time.Duration) time.Duration {
 	slices.Sort(d)
-	return quantile(d, 0.5)
+	return laps.Quantile(d, 0.5)
 }
 
 func (b *Bench) handoverOfEtcd(ctx context.Context, c *cluster.Cluster) error {

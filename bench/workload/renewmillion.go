@@ -11,6 +11,7 @@ import (
 
 	"example.com/tenure/bench/cluster"
 	"example.com/tenure/bench/contender"
+	"example.com/tenure/bench/internal/laps"
 	"example.com/tenure/holder"
 )
 
@@ -142,7 +143,7 @@ func watchOver(ctx context.Context, c *cluster.Cluster, w *crew, d time.Duration
 	acquires := <-took
 	m.tally = <-used
 	slices.Sort(acquires)
-	m.p50, m.p99 = quantile(acquires, 0.5), quantile(acquires, 0.99)
+	m.p50, m.p99 = laps.Quantile(acquires, 0.5), laps.Quantile(acquires, 0.99)
 	return m, err
 }
 

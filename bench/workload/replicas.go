@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"example.com/tenure/bench/cluster"
+	"example.com/tenure/bench/internal/laps"
 	"example.com/tenure/bench/internal/replica"
 )
 
@@ -205,13 +206,13 @@ func (b *Bench) measure(l load) (measurement, error) {
 	rate := float64(len(all)) / took.Seconds()
 	cpu := float64((after.CPU - before.CPU).Microseconds()) / float64(len(all))
 	b.Results.Add(l.name, l.system, "1/s", rate)
-	b.Results.Add(l.name+"/p50", l.system, "ms", milliseconds(quantile(all, 0.5)))
-	b.Results.Add(l.name+"/p99", l.system, "ms", milliseconds(quantile(all, 0.99)))
+	b.Results.Add(l.name+"/p50", l.system, "ms", milliseconds(laps.Quantile(all, 0.5)))
+	b.Results.Add(l.name+"/p99", l.system, "ms", milliseconds(laps.Quantile(all, 0.99)))
 	b.Results.Add(l.name+"/replica-cpu", l.system, "µs", cpu)
 	b.Results.Add(l.name+"/replica-allocations", l.system, "per operation", float64(after.Allocations-before.Allocations)/float64(len(all)))
 	b.Results.Add(l.name+"/client-cpu", l.system, "µs", float64(ownCPU.Microseconds())/float64(len(all)))
 	b.Results.Add(l.name+"/failed", l.system, "requests", float64(failed.Load()))
-	return measurement{len(all), rate, quantile(all, 0.5), cpu}, nil
+	return measurement{len(all), rate, laps.Quantile(all, 0.5), cpu}, nil
 }
 
 // compareLoads runs loads in many short turns, so that noise affects them equally,

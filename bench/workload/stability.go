@@ -9,6 +9,7 @@ import (
 
 	"example.com/tenure/bench/cluster"
 	"example.com/tenure/bench/contender"
+	"example.com/tenure/bench/internal/laps"
 )
 
 // stabilityRounds is how many rounds of cycles the disturbance lasts.
@@ -47,12 +48,12 @@ func (b *Bench) disturb(ctx context.Context, e entrant) error {
 		})
 	}
 	wg.Go(func() { writeMuch(ctx, filepath.Join(b.Dir, "noise")) })
-	var last lap
+	var last laps.Lap
 	for range stabilityRounds {
-		if last, err = run(ctx, e.cycler, 64, 0, b.Cycle); err != nil {
+		if last, err = laps.Run(ctx, e.cycler.Cycle, 64, 0, b.Cycle); err != nil {
 			break
 		}
-		b.Results.Add("stability/p99", e.system, "ms", milliseconds(last.p99))
+		b.Results.Add("stability/p99", e.system, "ms", milliseconds(last.P99))
 	}
 	stop()
 	wg.Wait()
@@ -61,7 +62,7 @@ func (b *Bench) disturb(ctx context.Context, e entrant) error {
 	}
 	after, err := term(e.home)
 	b.Results.Add("stability/changes-of-leader", e.system, "changes", float64(after-before))
-	b.logf("stability: %s changed its leader %d times; %.0f/s at the end", e.system, after-before, last.rate)
+	b.logf("stability: %s changed its leader %d times; %.0f/s at the end", e.system, after-before, last.Rate)
 	return err
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"example.com/tenure"
 	"example.com/tenure/bench/contender"
+	"example.com/tenure/bench/internal/laps"
 	"example.com/tenure/node"
 )
 
@@ -41,7 +42,7 @@ func (b *Bench) watches(ctx context.Context) error {
 func (b *Bench) watchesOf(ctx context.Context, n *node.Node, name string) error {
 	c := &localCycler{node: n}
 	for range b.Rounds {
-		alone, err := run(ctx, c, 64, 0, b.Cycle)
+		alone, err := laps.Run(ctx, c.Cycle, 64, 0, b.Cycle)
 		if err != nil {
 			return err
 		}
@@ -49,15 +50,15 @@ func (b *Bench) watchesOf(ctx context.Context, n *node.Node, name string) error 
 		if err != nil {
 			return err
 		}
-		beside, err := run(ctx, c, 64, 0, b.Cycle)
+		beside, err := laps.Run(ctx, c.Cycle, 64, 0, b.Cycle)
 		stop()
 		if err != nil {
 			return err
 		}
-		b.Results.Add(name+"/none", contender.Tenure, "1/s", alone.rate)
-		b.Results.Add(name+"/1000", contender.Tenure, "1/s", beside.rate)
-		b.Results.Add(name+"/1000/slower", contender.Tenure, "%", 100*(1-beside.rate/alone.rate))
-		b.logf("%s: %.0f/s without, %.0f/s with %d of them", name, alone.rate, beside.rate, watched)
+		b.Results.Add(name+"/none", contender.Tenure, "1/s", alone.Rate)
+		b.Results.Add(name+"/1000", contender.Tenure, "1/s", beside.Rate)
+		b.Results.Add(name+"/1000/slower", contender.Tenure, "%", 100*(1-beside.Rate/alone.Rate))
+		b.logf("%s: %.0f/s without, %.0f/s with %d of them", name, alone.Rate, beside.Rate, watched)
 	}
 	return nil
 }
