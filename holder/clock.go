@@ -33,6 +33,14 @@ func (c *bootClock) Now() time.Duration { return c.exact() }
 
 func (c *bootClock) AfterFunc(d time.Duration, f func()) tenure.Timer { return time.AfterFunc(d, f) }
 
+// roughNow returns the time or a slightly later one, usually without a system call. No fence may count from it.
+func (h *Holder) roughNow() time.Duration {
+	if boot, ok := h.clock.(*bootClock); ok {
+		return boot.upperBound()
+	}
+	return h.clock.Now()
+}
+
 // upperBound returns at least what Now would have returned at the call.
 func (c *bootClock) upperBound() time.Duration {
 	version := c.version.Load()

@@ -278,7 +278,7 @@ func (h *Holder) bind(l *Lease) *boundContext {
 		l.unbind()
 		return live
 	}
-	h.review(l, h.clock.Now())
+	h.review(l, l.gate.read(h.clock))
 	return live
 }
 

@@ -92,7 +92,7 @@ func (f *lifeline) maintain() {
 
 // arm starts the watchdog for a lease that was added to an empty roster.
 func (f *lifeline) arm() {
-	if f.holder.clock.Now() >= time.Duration(f.quietUntil.Load()) {
+	if f.holder.roughNow() >= time.Duration(f.quietUntil.Load()) {
 		f.postpone()
 	}
 }

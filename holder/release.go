@@ -95,7 +95,7 @@ func (h *Holder) beginRelease(l *Lease, reason *tenure.FencedError) (first bool,
 		return false, nil, 0
 	}
 	h.releases.Add(1)
-	h.catchUp(l, h.clock.Now())
+	h.catchUp(l, l.gate.read(h.clock))
 	l.phase = ending
 	l.gate.shutFor(reason)
 	l.unbind()
