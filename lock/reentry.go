@@ -12,7 +12,7 @@ import (
 // acquireUnlessReentrant acquires a slot, unless ctx holds the key and would be cancelled at its unlock.
 func (s slots) acquireUnlessReentrant(ctx context.Context, m mode) (*holder.Lease, error) {
 	for h := holdingOf(ctx); h != nil; h = h.outer {
-		if h.key != s.key || !cancelledWith(ctx, h.done) {
+		if h.key != s.key || !cancelledWith(ctx, h.ctx.Done()) {
 			continue
 		}
 		// The outer lock can be of another holder, and so of another cluster. Only the slot's owner shows that.

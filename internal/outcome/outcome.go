@@ -22,10 +22,11 @@ const (
 // Of returns the outcome that a result's error tells. One of another kind than
 // the vocabulary's tells nothing.
 func Of(err error) Outcome {
+	if err == nil { // before the allocation that errors.As causes
+		return Applied
+	}
 	var unavailable *tenure.UnavailableError
 	switch {
-	case err == nil:
-		return Applied
 	case errors.As(err, &unavailable) && !unavailable.MaybeApplied:
 		return NotApplied
 	case unavailable == nil && (errors.Is(err, tenure.ErrHeld) || errors.Is(err, tenure.ErrLost) || errors.Is(err, tenure.ErrInvalid)):

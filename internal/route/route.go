@@ -34,11 +34,10 @@ func (v Store) Acquire(ctx context.Context, req tenure.AcquireRequest) []tenure.
 func (v Store) Release(ctx context.Context, req tenure.ReleaseRequest) []tenure.Result {
 	commands, at := fsm.Releases(req)
 	all := v.router.route(ctx, Batch{Commands: commands})
-	results := make([]tenure.Result, len(at))
-	for i, place := range at {
-		results[i] = all[place]
+	for i, place := range at { // A place is never before its index.
+		all[i] = all[place]
 	}
-	return results
+	return all[:len(at)]
 }
 
 // Forget implements [tenure.Store]. After an attempt of unknown outcome it is
@@ -132,9 +131,9 @@ func (r *Router) Once(ctx context.Context, b Batch) []tenure.Result {
 	return c.results
 }
 
-func (r *Router) begin(b Batch) *routing {
+func (r *Router) begin(b Batch) routing {
 	n := len(b.Commands)
-	c := &routing{Router: r, batch: b, results: make([]tenure.Result, n), open: make([]int, 0, n), maybe: make([]bool, n), since: r.Clock.Now()}
+	c := routing{Router: r, batch: b, results: make([]tenure.Result, n), open: make([]int, 0, n), maybe: make([]bool, n), since: r.Clock.Now()}
 	c.checkAll()
 	return c
 }
