@@ -115,7 +115,10 @@ func (t *TableOf[T, O]) terminate(ctx context.Context, lease *holder.Lease, role
 		return err
 	}
 	defer tx.end(ctx)
-	if err := tx.exec(ctx, readCommitted+`; SET LOCAL statement_timeout = 0`); err != nil {
+	if err := tx.exec(ctx, readCommitted); err != nil {
+		return err
+	}
+	if err := tx.exec(ctx, `SET LOCAL statement_timeout = 0`); err != nil {
 		return err
 	}
 	q, key := t.location.on(tx), []byte(lease.Key())

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"database/sql"
+	"database/sql/driver"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -12,6 +13,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/lib/pq"
 
 	"example.com/tenure"
 	"example.com/tenure/sqlfence"
@@ -249,6 +252,30 @@ func TestErrorNamesTheRightToEvict(t *testing.T) {
 			s.Errorf("got %v, want an error that names the right", err)
 		}
 		must(s, resume())
+	})
+}
+
+// A preparingConnector hides a driver's optional methods, so package sql prepares every statement.
+type preparingConnector struct{ driver.Connector }
+
+func (c preparingConnector) Connect(ctx context.Context) (driver.Conn, error) {
+	conn, err := c.Connector.Connect(ctx)
+	return struct{ driver.Conn }{conn}, err
+}
+
+func TestEvictionThroughAWrappedDriver(t *testing.T) {
+	each(t, "postgres-pq$", func(s *site) {
+		resume := s.pauseInside(s.own(s.open()), insert(1))
+		connector, err := pq.NewConnector(s.dsn() + "&lock_timeout=500")
+		must(s, err)
+		db := sql.OpenDB(preparingConnector{connector})
+		defer db.Close()
+		seals, err := sqlfence.Open(s.Context(), db)
+		must(s, err)
+		must(s, errorOf(seals.Seal(s.patience(), s.acquire("k"))))
+		if resume() == nil {
+			s.Error("the former owner has committed")
+		}
 	})
 }
 
