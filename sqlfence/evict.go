@@ -123,7 +123,7 @@ func (t *TableOf[T, O]) terminate(ctx context.Context, lease *holder.Lease, role
 	}
 	q, key := t.location.on(tx), []byte(lease.Key())
 	var holders string
-	if err := q.queryRow(ctx, listHolders, key).Scan(&holders); err != nil {
+	if err := q.queryRow(ctx, listHolders, key).Scan(&holders); err != nil || holders == "" {
 		return err
 	}
 	return q.exec(ctx, fmt.Sprintf(terminateHolders, role), key, lease.Epoch(), holders)

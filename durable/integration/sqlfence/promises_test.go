@@ -279,6 +279,23 @@ func TestEvictionThroughAWrappedDriver(t *testing.T) {
 	})
 }
 
+// A restore locks the whole table. An eviction that waited for it would occupy a connection in vain.
+func TestNoEvictionWithoutAFormerOwner(t *testing.T) {
+	each(t, "postgres-pgx$", func(s *site) {
+		s.open()
+		s.params = "&lock_timeout=50"
+		seals := s.open()
+		restore, err := s.admin.Begin()
+		must(s, err)
+		defer restore.Rollback()
+		must(s, errorOf(restore.Exec("LOCK TABLE tenure_fence")))
+		_, err = seals.seal(s.patience(), s.acquire("k"))
+		if err == nil || !strings.Contains(err.Error(), "lock timeout") || strings.Contains(err.Error(), "evict") {
+			s.Errorf("got %v, want only the lock timeout of the seal", err)
+		}
+	})
+}
+
 func TestOwnerStopsInsideSeal(t *testing.T) {
 	each(t, "postgres-pgx$", func(s *site) {
 		s.ttl = time.Second
