@@ -36,7 +36,8 @@ func (t *TableOf[T, O]) Seal(ctx context.Context, lease *holder.Lease) (*FenceOf
 	}
 	if stored.epoch != lease.Epoch() || stored.owner != lease.Owner() {
 		return nil, refusal(lease, fmt.Errorf("the table tenure_fence has epoch %d of %s, although this lease is still valid: "+
-			"if that persists, another cluster has written to it; if that cluster still uses this database, give each cluster its own table with sqlfence.Schema; "+
+			"if that persists, another cluster has written to it; if that cluster still uses this database, give each cluster its own table with sqlfence.Schema, "+
+			"and stop all replicas of a cluster before you change its table; "+
 			"once only this cluster uses the table, as after a restored dump or an earlier test, run DELETE FROM %v",
 			stored.epoch, tenure.Quote(stored.owner), t.location))
 	}

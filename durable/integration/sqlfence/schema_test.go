@@ -199,6 +199,7 @@ func TestRemediesForAnotherCluster(t *testing.T) {
 		lease := s.acquire("k")
 		_, err := seals.seal(s.Context(), lease)
 		s.wantError(err, tenure.ErrFenced, "sqlfence.Schema")
+		s.wantError(err, tenure.ErrFenced, "stop all replicas")
 
 		separate, err2 := s.open(sqlfence.Schema(s.schema("own"))).seal(s.Context(), lease)
 		must(s, err2)
