@@ -322,3 +322,27 @@ func TestSurplusSlotsAreReleased(t *testing.T) {
 		}
 	})
 }
+
+// Slot 0 stays held, so only the order of the process's line keeps a caller from starving.
+func TestOldestCallerGetsTheNextSlot(t *testing.T) {
+	inBubble(t, func(t *testing.T, _ *holdertest.Store, process func() *lock.Locks) {
+		unlocks := fill(t, process(), 2)
+		locks := process()
+		var order []int
+		var callers sync.WaitGroup
+		for i := range 4 {
+			callers.Go(func() {
+				_, unlock := mustLock(t.Context(), t, locks, "export", lock.Limit(2))
+				time.Sleep(time.Second)
+				order = append(order, i)
+				unlock()
+			})
+			synctest.Wait()
+		}
+		unlocks["export#tenure-slot-1"]()
+		callers.Wait()
+		if !slices.Equal(order, []int{0, 1, 2, 3}) {
+			t.Errorf("the callers were served in the order %v", order)
+		}
+	})
+}
