@@ -15,6 +15,7 @@ import (
 	"example.com/tenure/holder"
 	"example.com/tenure/holder/holdertest"
 	"example.com/tenure/internal/lockuse"
+	"example.com/tenure/internal/permit"
 	"example.com/tenure/lock"
 )
 
@@ -344,5 +345,19 @@ func TestOldestCallerGetsTheNextSlot(t *testing.T) {
 		if !slices.Equal(order, []int{0, 1, 2, 3}) {
 			t.Errorf("the callers were served in the order %v", order)
 		}
+	})
+}
+
+// Option is an integer type, so a program can pass the bit that package lock uses for slots.
+func TestSlotOptionOnAnOrdinaryKey(t *testing.T) {
+	inBubble(t, func(t *testing.T, store *holdertest.Store, _ func() *lock.Locks) {
+		lease, err := newHolder(t, store, nil).Acquire(t.Context(), "export", permit.Slot)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := lease.Release(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		expectUserKey(t, lease.AssertHeld(), tenure.ErrFenced)
 	})
 }

@@ -17,5 +17,11 @@ func Of(key string, slot int) string {
 	return key + separator + strconv.Itoa(slot)
 }
 
-// Lock returns the key of the lock to which a slot above 0 belongs.
-func Lock(slotKey string) string { return slotKey[:strings.LastIndex(slotKey, separator)] }
+// Lock returns the key of the lock to which a slot above 0 belongs. It returns a key without
+// a suffix unchanged.
+func Lock(slotKey string) string {
+	if i := strings.LastIndex(slotKey, separator); i >= 0 {
+		return slotKey[:i]
+	}
+	return slotKey
+}
