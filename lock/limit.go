@@ -104,6 +104,7 @@ func (s slots) tryEach(ctx context.Context) (*holder.Lease, error) {
 		switch {
 		case errors.As(err, &held):
 			contended = contended || held.Record.Held && held.Record.Owner != s.holder.Owner()
+		case refusedAfterLostResponse(err):
 		case contended && errors.Is(err, context.DeadlineExceeded):
 			return nil, fmt.Errorf("%w; each slot that was tried before was %w", err, tenure.ErrHeld)
 		default:
@@ -114,6 +115,13 @@ func (s slots) tryEach(ctx context.Context) (*holder.Lease, error) {
 		}
 	}
 	return nil, fmt.Errorf("none of the %d slots is free: %w", s.limit, refusal)
+}
+
+// refusedAfterLostResponse reports whether the retry of an acquire has found the slot held. The holder
+// reports that as an unknown outcome, which has no cause, unlike a cancellation or a closed holder.
+func refusedAfterLostResponse(err error) bool {
+	var unavailable *tenure.UnavailableError
+	return errors.As(err, &unavailable) && unavailable.Err == nil
 }
 
 // maxOrdered is the largest limit whose slots are tried in ascending order.

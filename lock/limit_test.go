@@ -361,3 +361,30 @@ func TestSlotOptionOnAnOrdinaryKey(t *testing.T) {
 		expectUserKey(t, lease.AssertHeld(), tenure.ErrFenced)
 	})
 }
+
+// A lossyStore loses its response to the first acquire of one key, as in a leader change.
+type lossyStore struct {
+	tenure.Store
+	key  string
+	lost atomic.Bool
+}
+
+func (s *lossyStore) Acquire(ctx context.Context, req tenure.AcquireRequest) []tenure.Result {
+	results := s.Store.Acquire(ctx, req)
+	if req.Asks[0].Key == s.key && !s.lost.Swap(true) {
+		return nil
+	}
+	return results
+}
+
+func TestTryLockContinuesAfterALostRefusal(t *testing.T) {
+	for _, slot := range slotsOf("export", 2) {
+		inBubble(t, func(t *testing.T, store *holdertest.Store, process func() *lock.Locks) {
+			fill(t, process(), 2)
+			locks := lock.New(newHolder(t, &lossyStore{Store: store, key: slot}, nil))
+			if _, _, err := locks.TryLock(t.Context(), "export", lock.Limit(3)); err != nil {
+				t.Errorf("slot 2 is free: %v", err)
+			}
+		})
+	}
+}
