@@ -55,11 +55,14 @@ func (s slots) acquire(ctx context.Context, m mode) (*holder.Lease, error) {
 	if s.limit == 1 {
 		return s.acquireSlot(ctx, s.key, m)
 	}
-	lease, err := s.tryEach(ctx)
-	if err == nil || m == try || ctx.Err() != nil {
-		return lease, err
+	lease, contended, err := s.tryEach(ctx)
+	if err != nil && m == queue && ctx.Err() == nil {
+		lease, err = s.wait(ctx)
 	}
-	return s.wait(ctx)
+	if contended && errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, tenure.ErrHeld) {
+		return nil, fmt.Errorf("%w; each slot that was tried before was %w", err, tenure.ErrHeld)
+	}
+	return lease, err
 }
 
 // acquireSlot acquires the slot with that key. Its error names the lock's key.
@@ -95,9 +98,9 @@ func keyField(err error) *string {
 }
 
 // tryEach returns the first free slot. It never holds two, which could refuse another caller.
-func (s slots) tryEach(ctx context.Context) (*holder.Lease, error) {
-	var refusal error  // of slot 0
-	contended := false // the cluster has refused a slot, which an outage cannot explain
+// contended reports that the cluster has refused a slot, which an outage cannot explain.
+func (s slots) tryEach(ctx context.Context) (_ *holder.Lease, contended bool, _ error) {
+	var refusal error // of slot 0
 	for _, slot := range s.order() {
 		lease, err := s.acquireSlot(ctx, slotkey.Of(s.key, slot), try)
 		var held *tenure.HeldError
@@ -105,16 +108,14 @@ func (s slots) tryEach(ctx context.Context) (*holder.Lease, error) {
 		case errors.As(err, &held):
 			contended = contended || held.Record.Held && held.Record.Owner != s.holder.Owner()
 		case refusedAfterLostResponse(err):
-		case contended && errors.Is(err, context.DeadlineExceeded):
-			return nil, fmt.Errorf("%w; each slot that was tried before was %w", err, tenure.ErrHeld)
 		default:
-			return lease, err
+			return lease, contended, err
 		}
 		if slot == 0 {
 			refusal = err
 		}
 	}
-	return nil, fmt.Errorf("none of the %d slots is free: %w", s.limit, refusal)
+	return nil, contended, fmt.Errorf("none of the %d slots is free: %w", s.limit, refusal)
 }
 
 // refusedAfterLostResponse reports whether the retry of an acquire has found the slot held. The holder

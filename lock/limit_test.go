@@ -388,3 +388,17 @@ func TestTryLockContinuesAfterALostRefusal(t *testing.T) {
 		})
 	}
 }
+
+// The timeout can come while the caller tries a slot, asks for slot 0 again, or waits in the queue.
+func TestEveryTimeoutOfALimitMatchesErrHeld(t *testing.T) {
+	inBubble(t, func(t *testing.T, store *holdertest.Store, process func() *lock.Locks) {
+		fill(t, process(), 3)
+		for wait := 150 * time.Millisecond; wait < time.Second; wait += 100 * time.Millisecond {
+			slow := lock.New(newHolder(t, slowStore{store, 100 * time.Millisecond}, nil))
+			_, _, err := slow.Lock(t.Context(), "export", lock.Limit(3), lock.WaitAtMost(wait))
+			if !errors.Is(err, tenure.ErrHeld) || !errors.Is(err, context.DeadlineExceeded) {
+				t.Errorf("after %v: %v", wait, err)
+			}
+		}
+	})
+}
