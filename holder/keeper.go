@@ -157,7 +157,7 @@ func (l *Lease) unserved(now time.Duration) string {
 // background. It is called with the lock held, and no renewal on its way.
 func (h *Holder) letGo(l *Lease, reason string) {
 	if h.warnings.allow(h.clock.Now()) {
-		h.log.Warn("released a lease that nobody served", "key", l.key, "epoch", l.epoch, "reason", reason)
+		h.log.Warn("released a lease that nobody served", "key", l.options.userKey(l.key), "epoch", l.epoch, "reason", reason)
 	}
 	h.finish(l, l.fencedFor(tenure.LeaseReleased, errors.New(reason)))
 	h.giveBack(tenure.Ending{Key: l.key, Epoch: l.epoch})

@@ -285,7 +285,7 @@ func (l *Lease) Do(ctx context.Context, f func(ctx context.Context) error) error
 		return fenced
 	}
 	var known *tenure.FencedError
-	if errors.As(err, &known) && known.Key == l.key && known.Epoch == l.epoch {
+	if errors.As(err, &known) && known.Key == l.options.userKey(l.key) && known.Epoch == l.epoch {
 		return err // f asked the gate itself
 	}
 	return fmt.Errorf("%w; the work failed, too: %w", fenced, err)

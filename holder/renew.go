@@ -10,6 +10,7 @@ import (
 	"example.com/tenure"
 	"example.com/tenure/internal/congestion"
 	"example.com/tenure/internal/linger"
+	"example.com/tenure/internal/permit"
 	"example.com/tenure/internal/route"
 	"example.com/tenure/internal/spare"
 )
@@ -247,6 +248,11 @@ func (h *Holder) moveGate(l *Lease, now time.Duration) (resumed bool) {
 func (h *Holder) lose(l *Lease, cause error) {
 	h.figures.lost++
 	h.endCollection(l)
+	if lost, ok := cause.(*tenure.LostError); ok && l.options&permit.Slot != 0 {
+		renamed := *lost
+		renamed.Key = l.options.userKey(l.key)
+		cause = &renamed
+	}
 	if h.warnings.allow(h.clock.Now()) {
 		h.log.Warn("lost a lease", "key", l.options.userKey(l.key), "epoch", l.epoch, "error", cause)
 	}

@@ -402,3 +402,38 @@ func TestEveryTimeoutOfALimitMatchesErrHeld(t *testing.T) {
 		}
 	})
 }
+
+func TestLossDoesNotNameTheSlot(t *testing.T) {
+	inBubble(t, func(t *testing.T, store *holdertest.Store, process func() *lock.Locks) {
+		mustLock(t.Context(), t, process(), "export")
+		var log logBuffer
+		ctx, _ := mustLock(t.Context(), t, lock.New(newHolder(t, store, log.logger())), "export", lock.Limit(2))
+		lease := lock.Lease(ctx)
+		err := lease.Do(ctx, func(context.Context) error {
+			revoke(t, store, lease.Key())
+			return lease.AssertHeld()
+		})
+		if !errors.Is(err, tenure.ErrLost) || strings.Contains(err.Error(), "#") || strings.Count(err.Error(), "fenced") != 1 {
+			t.Errorf("got %v", err)
+		}
+		log.expect(t, 1, "lost a lease")
+		log.expect(t, 0, "#")
+	})
+}
+
+// A forfeited permit makes the holder release a lease that is still in use.
+func TestForfeitDoesNotNameTheSlot(t *testing.T) {
+	inBubble(t, func(t *testing.T, store *holdertest.Store, process func() *lock.Locks) {
+		mustLock(t.Context(), t, process(), "export")
+		permits := permit.NewSource(tenure.MonotonicClock(), tenure.MonotonicClock())
+		permits.Switch("a", func() {})
+		permits.Extend("a", permits.Now(), 30*time.Second)
+		permits.SetForfeited(true)
+		var log logBuffer
+		ctx, _ := mustLock(t.Context(), t, lock.New(newHolder(t, recoverableStore{store, permits}, log.logger())), "export", lock.Limit(2))
+		time.Sleep(31 * time.Second)
+		_, err := lock.Held(ctx)
+		expectUserKey(t, err, tenure.ErrFenced)
+		log.expect(t, 1, "nobody served: key=export ")
+	})
+}
