@@ -87,7 +87,8 @@ func (tr *traffic) write(tenant string, length time.Duration) {
 	req, response := httptest.NewRequest("PUT", "/"+tenant, nil), httptest.NewRecorder()
 	req.Header.Set("Sent", time.Now().Format(time.RFC3339Nano))
 	req.Header.Set("Length", length.String())
-	if entry.mux.ServeHTTP(response, req); response.Code != http.StatusOK {
+	entry.mux.ServeHTTP(response, req)
+	if response.Code != http.StatusOK {
 		tr.Errorf("a write of %v to %s got %d %s", length, tenant, response.Code, response.Body)
 	}
 }

@@ -187,7 +187,8 @@ func TestBalanceMovesATenantWithRequestsOfUpTo10Seconds(t *testing.T) {
 	const within = 26 * s
 	forSeeds(t, func(d draw) error {
 		p := d.newPlay(defaults.apply(balance), d.traffic(10*s, within, write, write, upload, export, shortCall, poll, job))
-		if p.until(within); !p.moved {
+		p.until(within)
+		if !p.moved {
 			return fmt.Errorf("the tenant has not moved within %v; the holds were %v", within, p.holds)
 		}
 		return p.cutFinite()
@@ -213,7 +214,8 @@ func TestBalanceMovesATenantThatAnOrderMovesWithoutAFailure(t *testing.T) {
 		}
 		compared++
 		p := d.newPlay(c.apply(balance), every(interval, write(-length+tick, length)))
-		if p.until(c.moveTime()); !p.moved {
+		p.until(c.moveTime())
+		if !p.moved {
 			return fmt.Errorf("with a write of %v per %v, the tenant has stayed; the holds were %v", length, interval, p.holds)
 		}
 		return p.cutFinite()
@@ -248,7 +250,8 @@ func TestShutdownOf60SecondsCutsNoRequestOf15Seconds(t *testing.T) {
 			calls = append(calls, d.traffic(2*time.Minute, 50*s, write, export)...)
 		}
 		p := d.newPlay(defaults.apply(drainOf(50*s)), calls)
-		if p.until(47 * s); !p.moved {
+		p.until(47 * s)
+		if !p.moved {
 			return fmt.Errorf("the drain has not ended in time; the holds were %v", p.holds)
 		}
 		for i, c := range p.cut {
