@@ -35,10 +35,9 @@ func Remove(server raft.ServerID) *Change {
 	}}
 }
 
-// Alter makes a change to the configuration, or none if change returns none. All
-// changes are made here, on the leader and one at a time: each is of the
-// configuration that change was shown. Without that, a node that tells its new
-// address could come back in after it was removed.
+// Alter calls change with the latest configuration, and commits the Change that it returns, if any.
+// The leader makes all changes here, one at a time, so each applies to the configuration that
+// change has seen. Otherwise a node's update of its address could undo that node's removal.
 func (rf *Raft) Alter(ctx context.Context, change func(raft.Configuration) (*Change, error)) error {
 	select {
 	case rf.altering <- struct{}{}:
@@ -53,9 +52,9 @@ func (rf *Raft) Alter(ctx context.Context, change func(raft.Configuration) (*Cha
 	return rf.await(ctx, wanted.submit(rf.instance.Load(), remaining(ctx)))
 }
 
-// await waits for a future of a change of members. Raft answers it also when a
-// failed disk ends its main loop, unlike those of transfers and of snapshots,
-// which nobody may wait for.
+// await waits for the future of a membership change. Raft resolves such a future even if a disk
+// failure stops its main loop. It does not resolve those of transfers and snapshots in that case,
+// so never pass them to await.
 func (rf *Raft) await(ctx context.Context, f raft.IndexFuture) error {
 	done := make(chan error, 1)
 	if !rf.proposals.Go(func() { done <- rf.awaitFuture(f) }) {
@@ -71,7 +70,7 @@ func (rf *Raft) await(ctx context.Context, f raft.IndexFuture) error {
 	}
 }
 
-// remaining is how long ctx still gives, for calls of Raft that take a timeout.
+// remaining returns the time until the deadline of ctx, for Raft's methods that take a timeout.
 func remaining(ctx context.Context) time.Duration {
 	if deadline, ok := ctx.Deadline(); ok {
 		return max(time.Until(deadline), time.Millisecond)

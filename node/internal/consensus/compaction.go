@@ -9,13 +9,12 @@ import (
 	"example.com/tenure/node/internal/lifetime"
 )
 
-// renewSnapshotTime bounds how long one attempt waits for a newer entry.
+// renewSnapshotTime limits how long renewSnapshot waits for its log entry to commit.
 const renewSnapshotTime = 30 * time.Second
 
-// renewSnapshot takes a snapshot with a newer index than the last, for a
-// follower whose log has no entry in common with this leader's and which has
-// the last snapshot already. It does not block. One is taken at a time, and at
-// most one more is waited for.
+// renewSnapshot requests a snapshot with a higher index than the latest one. A follower needs that
+// if it already has the latest snapshot, but shares no log entry with this leader. The call does
+// not block, and does nothing while an earlier call is still making its request.
 func (rf *Raft) renewSnapshot() {
 	if !rf.renewing.CompareAndSwap(false, true) {
 		return
@@ -24,7 +23,7 @@ func (rf *Raft) renewSnapshot() {
 		defer rf.renewing.Store(false)
 		ctx, cancel := context.WithTimeout(rf.life.Context(), renewSnapshotTime)
 		defer cancel()
-		_, err := rf.ReadIndex(ctx) // an entry, so that the snapshot is newer
+		_, err := rf.ReadIndex(ctx) // This commits an entry, so that the snapshot has a higher index.
 		if err == nil {
 			// The future is ignored, because Raft never resolves it if the disk fails.
 			rf.instance.Load().Snapshot()
@@ -36,11 +35,10 @@ func (rf *Raft) renewSnapshot() {
 	}
 }
 
-// Raft counts the entries of its log, but an entry has from 50 bytes to 128 KiB.
-// So the node measures them and turns bytes into entries: a snapshot is taken
-// when the log has grown by logBytes since the last one, or by a quarter of what
-// the snapshot itself will have, and half as much is kept behind it for followers
-// that lag.
+// Raft limits its log by the number of entries, but an entry can have from 50 bytes to 128 KiB. The
+// node therefore measures the average entry, and converts a limit in bytes to a number of entries.
+// Raft takes a snapshot when the log has grown by logBytes, or by a quarter of the snapshot's size
+// if that is more. It keeps half as many entries for followers that lag.
 const (
 	logBytes       = 16 << 20
 	logShare       = 16 // bytes per record: about a quarter of its size in a snapshot
@@ -49,16 +47,15 @@ const (
 	entriesToJudge = 16 // the smallest sample for the average entry size
 )
 
-// logLimits returns how many entries lead to a snapshot and how many stay behind
-// it, for entries of that average size.
+// logLimits returns Raft's SnapshotThreshold and TrailingLogs for entries whose average size is
+// entryBytes. The threshold never exceeds most.
 func logLimits(entryBytes, records int, most uint64) (threshold, trailing uint64) {
 	budget := max(logBytes, logShare*records)
 	threshold = min(most, max(uint64(budget/max(entryBytes, 1)), minThreshold))
 	return threshold, max(minTrailingLogs, threshold/2)
 }
 
-// boundLog keeps the limits of Raft's log in line with the size of its entries,
-// until the node stops.
+// boundLog adapts the limits of Raft's log to the size of recent entries, until the node stops.
 func (rf *Raft) boundLog(r *raft.Raft) {
 	judged := rf.guard.WriteStats()
 	for rf.life.Running() {

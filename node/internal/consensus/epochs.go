@@ -11,7 +11,7 @@ import (
 // An epochMonitor warns, once per hour, while the assumption of [bootstrap.EpochBase] is broken.
 type epochMonitor struct {
 	log  hclog.Logger
-	next time.Time // of the earliest next warning
+	next time.Time // No warning is logged before this time.
 }
 
 func (m *epochMonitor) check(now time.Time, highest uint64) {

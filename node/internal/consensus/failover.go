@@ -23,7 +23,8 @@ import (
 //   - The voters campaign in the order of their IDs, each only if there is no leader
 //     by then. Concurrent candidates would split the votes.
 //   - A node does not campaign if it leads or follows another leader.
-//   - Nor does it if it has voted since. Its candidate may still be waiting for a disk.
+//   - A node does not campaign if it has voted since the leader exited, because its candidate may
+//     still be waiting for a disk.
 
 const (
 	// refusalPause is the first pause between two dials, and doubles after each. A dying process
@@ -38,7 +39,7 @@ const (
 // A failover starts the election that follows the exit of the leader's process.
 type failover struct {
 	raft        *Raft
-	refused     chan struct{} // has one if this node refused a vote since the leader left
+	refused     chan struct{} // refused holds a value if this node has refused a vote since the leader left.
 	refusedTerm atomic.Uint64 // the latest term in which this node refused a vote
 }
 
@@ -49,7 +50,7 @@ func (f *failover) peerLeft(addr string) {
 		return
 	}
 	select {
-	case <-f.refused: // it was in another election
+	case <-f.refused: // Discard a refusal from an earlier election.
 	default:
 	}
 	term := f.raft.instance.Load().CurrentTerm()
@@ -112,7 +113,7 @@ func (f *failover) awaitTurn(turn int, leader string) {
 	select {
 	case <-time.After(time.Duration(turn) * patience):
 	case <-f.refused:
-		f.raft.life.Pause(patience / 4) // the others' votes may be enough
+		f.raft.life.Pause(patience / 4) // The candidate may still win with the other nodes' votes.
 	case <-f.raft.life.Context().Done():
 	}
 }

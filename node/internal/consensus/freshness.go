@@ -7,37 +7,38 @@ import (
 	"example.com/tenure/node/internal/port"
 )
 
-// A mark is when a leader said how far the log is committed.
+// A mark is a commit index that a leader has reported, with the time at which the report arrived.
 type mark struct {
 	at     time.Duration
 	commit uint64
 }
 
-// freshness is how new this node's state is known to be.
+// freshness tracks how far this node's state may lag behind the leader's.
 type freshness struct {
 	mu sync.Mutex
-	// next is what a leader said that is to be applied next, and last the newest. A busy
-	// node hears more before it has applied what it heard.
+	// next is the mark that the node is waiting to apply, and last is the newest mark. They differ on a
+	// busy node, which receives further marks before it has applied next.
 	next, last mark
-	heard      bool // next is not applied yet
-	doubted    int  // how many marks were passed over since last
+	heard      bool // heard is true while next has not been applied.
+	doubted    int  // doubted counts the marks that hear has ignored since last.
 	// upTo is the time of the newest mark that was applied.
 	upTo    time.Duration
 	reached bool
-	// followed is the newest upTo of a follower, and steady is from when on that has
-	// moved by at most mostLate at a time.
+	// followed is the latest value of upTo that the node has reached as a follower. Since the time
+	// steady, followed has advanced in steps of at most mostLate.
 	followed, steady time.Duration
 }
 
-// mostLate is by how much a follower may be late to hear of grants, and not ask the
-// others for how long they have seen them.
+// mostLate is the longest delay with which a follower may receive grants. After a longer delay, the
+// follower asks its peers how long they have known those grants.
 const mostLate = time.Second
 
-// mostWaiting is how many requests of a leader may have waited for a node that was cut off or
-// frozen: one on each connection that was open. They say how far the log was back then.
+// mostWaiting is the number of a leader's requests that can be queued for a partitioned or frozen
+// node: one on each open connection. Their commit indexes are outdated when the node reads them.
 const mostWaiting = port.MaxPool
 
-// hear notes what a leader says; applied is how far this node has applied.
+// hear records a commit index that a leader has reported. applied is this node's applied index.
+// After a silence, hear ignores the first mostWaiting reports, because they may be outdated.
 func (f *freshness) hear(now time.Duration, commit, applied uint64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -64,7 +65,7 @@ func (f *freshness) settle(applied uint64) {
 	}
 }
 
-// steadySince returns from when on this node has heard of all grants in time.
+// steadySince returns the time since which this node has received every grant within mostLate.
 func (f *freshness) steadySince(applied uint64) time.Duration {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -72,14 +73,14 @@ func (f *freshness) steadySince(applied uint64) time.Duration {
 	return f.steady
 }
 
-// led notes that this node led until then.
+// led records that this node was the leader, and so had the current state, until the given time.
 func (f *freshness) led(until time.Duration) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.upTo, f.reached, f.heard = until, true, false
 }
 
-// age returns how old the state may be; negative if it never caught up.
+// age returns how old the state may be. The result is negative if the node has never caught up.
 func (f *freshness) age(now time.Duration, applied uint64) time.Duration {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -90,17 +91,17 @@ func (f *freshness) age(now time.Duration, applied uint64) time.Duration {
 	return now - f.upTo
 }
 
-// heard is told by the transport how far a leader has committed the log.
+// heard is the transport's callback for a commit index that a leader has sent.
 func (rf *Raft) heard(term, commit uint64) {
 	r := rf.instance.Load()
 	if r == nil || term < r.CurrentTerm() {
-		return // not started yet, or a leader that was deposed
+		return // Raft has not started yet, or the sender is a deposed leader.
 	}
 	rf.leaderWorks(term)
 	rf.fresh.hear(rf.cfg.Clock.Now(), commit, rf.machine.Applied())
 }
 
-// Age returns how old this node's state may be; negative if it has not caught
+// Age returns how old this node's state may be. The result is negative if the node has not caught
 // up since it was opened.
 func (rf *Raft) Age() time.Duration {
 	if s := rf.sequencer.Load(); s != nil && s.Established() {
@@ -117,8 +118,8 @@ func (rf *Raft) SteadySince() time.Duration {
 // JustCaughtUp reports whether this node may have seen grants late a moment ago.
 func (rf *Raft) JustCaughtUp() bool { return rf.cfg.Clock.Now()-rf.SteadySince() < mostLate }
 
-// Silence returns how long ago this node heard of a leader at all; negative if
-// it never did.
+// Silence returns the time since this node's last contact with any leader. The result is 0 on the
+// leader, and negative if there has been no contact.
 func (rf *Raft) Silence() time.Duration {
 	if rf.sequencer.Load() != nil {
 		return 0

@@ -5,11 +5,11 @@ import (
 	"time"
 )
 
-// A busy node hears how far the log is before it has applied what it heard: it is as new as what
-// it has applied by then.
+// A busy node receives new commit indexes before it has applied the earlier ones. Its age must
+// follow the entries that it has applied.
 func TestAgeOfABusyNode(t *testing.T) {
 	var f freshness
-	const told = 100 // entries apart, of which 150 stay unapplied
+	const told = 100 // The commit index rises in these steps, and the node lags by 150 entries.
 	for i := range 50 {
 		now, applied := time.Duration(i)*time.Second/10, uint64(max(0, i*told-150))
 		f.hear(now, uint64(i*told), applied)

@@ -19,10 +19,9 @@ func bareRaft() *Raft {
 	return rf
 }
 
-// A leader that refuses entries because of a transfer of leadership gets ten
-// seconds of refusals to end it, from the first one after an entry that it took;
-// then the node stops (hashicorp/raft#696), also where asks are few and far
-// between. Any other refusal is none of that.
+// A node stops once a leadership transfer has made it refuse entries for 10 s (hashicorp/raft#696).
+// An accepted entry resets that time. Long gaps between refusals do not count, and neither do
+// refusals for other reasons.
 func TestTransferThatNeverEndsStopsTheNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rf := bareRaft()
@@ -40,9 +39,9 @@ func TestTransferThatNeverEndsStopsTheNode(t *testing.T) {
 			refused()
 			time.Sleep(time.Second)
 		}
-		p.taken() // it ended
+		p.taken() // The transfer has ended.
 		refused()
-		time.Sleep(transferPause + time.Second) // nobody asks, and another transfer begins
+		time.Sleep(transferPause + time.Second) // No request arrives, and another transfer begins.
 		for range 2 {
 			refused()
 			time.Sleep(transferPause - time.Second)
@@ -68,12 +67,12 @@ func TestTransferThatNeverEndsStopsTheNode(t *testing.T) {
 	})
 }
 
-// The refusals of asks that are few and far between are added up.
+// The periods of refusal add up, even if requests are rare.
 func TestTransferThatNeverEndsWhileFewAsk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rf := bareRaft()
 		p := &proposer{owner: rf}
-		const tries = int(transferPause/time.Second) - 1 // of an ask, one a second
+		const tries = int(transferPause/time.Second) - 1 // Each request is tried this often, once per second.
 		for ask := range int(transferPatience/time.Second)/(tries-1) + 1 {
 			if rf.life.Err() != nil {
 				t.Fatalf("the node stopped at ask %d: %v", ask, rf.life.Err())
@@ -90,8 +89,8 @@ func TestTransferThatNeverEndsWhileFewAsk(t *testing.T) {
 	})
 }
 
-// Whatever entries there are, the log stays within some budgets of bytes, and a
-// configured threshold is never exceeded.
+// The log stays within its budget of bytes for entries of any size, and the threshold never exceeds
+// the configured one.
 func TestLogLimits(t *testing.T) {
 	for _, c := range []struct {
 		name                string

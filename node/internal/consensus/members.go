@@ -21,8 +21,8 @@ func (rf *Raft) Members(ctx context.Context, hops int) (members []tenure.Member,
 	return members, err
 }
 
-// ConfirmedMembers returns the members as this leader's configuration has them,
-// which was committed. An error is definite: only reading was tried.
+// ConfirmedMembers returns the members in this leader's configuration, once that configuration is
+// known to be committed. The call only reads, so a failure has changed nothing.
 func (rf *Raft) ConfirmedMembers(ctx context.Context) ([]tenure.Member, raft.Configuration, error) {
 	c, err := rf.Confirmed(ctx, func() (raft.Configuration, error) {
 		future := rf.instance.Load().GetConfiguration()
@@ -39,10 +39,10 @@ func (rf *Raft) ConfirmedMembers(ctx context.Context) ([]tenure.Member, raft.Con
 	return nil, raft.Configuration{}, &tenure.UnavailableError{Reason: "the leader could not confirm the member list", Err: err}
 }
 
-// Confirmed reads the configuration and then has this leadership commit an
-// entry: it led when it read, and what it read is committed with the entry, or
-// it gets no answer. Only the sequencer that stood before the reading can say
-// so; a later leader knows nothing of this node's uncommitted configuration.
+// Confirmed calls read, and then commits an entry within the same leadership. That commit proves
+// that this node was the leader during the read, and that the configuration is committed too. The
+// sequencer must be loaded before the read: a commit in a later leadership would prove nothing,
+// because another leader may have discarded an uncommitted configuration in between.
 func (rf *Raft) Confirmed(ctx context.Context, read func() (raft.Configuration, error)) (raft.Configuration, error) {
 	s := rf.sequencer.Load()
 	if s == nil {
@@ -56,7 +56,7 @@ func (rf *Raft) Confirmed(ctx context.Context, read func() (raft.Configuration, 
 	return c, err
 }
 
-// Listed returns a configuration in the vocabulary's words.
+// Listed converts a configuration to a list of members, with the results of this node's probes.
 func (rf *Raft) Listed(c raft.Configuration) []tenure.Member {
 	leader, _ := rf.Leader()
 	members := make([]tenure.Member, len(c.Servers))

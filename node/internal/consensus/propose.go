@@ -25,8 +25,8 @@ type proposer struct {
 // refusals tracks consecutive entries that Raft refused because of a leadership transfer.
 type refusals struct {
 	mu     sync.Mutex
-	last   time.Duration // since the node's start; 0 if there is none
-	lasted time.Duration // without the pauses
+	last   time.Duration // last is the node's uptime at the latest refusal, or 0 if there is none.
+	lasted time.Duration // lasted is how long the refusals have lasted, without gaps above transferPause.
 }
 
 // enqueueTimeout limits how long Raft's main loop may take to accept an entry.
@@ -97,14 +97,15 @@ const (
 	transferPause = transferPatience / 2
 )
 
-// taken notes that Raft takes entries.
+// taken resets the refusals, because Raft has accepted an entry.
 func (p *proposer) taken() {
 	p.refusals.mu.Lock()
 	defer p.refusals.mu.Unlock()
 	p.refusals.last, p.refusals.lasted = 0, 0
 }
 
-// watchTransfer notes that Raft refuses entries because of a transfer.
+// watchTransfer records that Raft has refused an entry because of a transfer, and stops the node if
+// the refusals have lasted too long.
 func (p *proposer) watchTransfer() {
 	now := p.owner.life.Uptime() + 1
 	patience := max(transferPatience, pace.Longest(p.owner.cfg.ElectionTimeout)*5/2) // a transfer can take two timeouts

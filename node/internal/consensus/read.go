@@ -8,15 +8,15 @@ import (
 	"example.com/tenure/internal/wire"
 )
 
-// ReadIndex returns the index of an entry that was appended after the call
-// began. Whoever has applied it has applied everything that was acknowledged
-// before. It tries until ctx ends: reading changes nothing.
+// ReadIndex returns the index of an entry that was appended after the call began. A node that has
+// applied that entry has applied everything that was acknowledged before the call. ReadIndex
+// retries until ctx is cancelled.
 func (rf *Raft) ReadIndex(ctx context.Context) (uint64, error) {
 	return Read(ctx, rf, "", func() (uint64, error) { return rf.tryReadIndex(ctx) })
 }
 
-// Read tries until there is an answer, or ctx ends. What only reads may be tried again
-// whatever became of it: leaders change.
+// Read calls try until it succeeds, ctx is cancelled or the node stops. try must only read, so that
+// a retry is safe after any error, such as a leader change.
 func Read[Answer any](ctx context.Context, rf *Raft, key string, try func() (Answer, error)) (none Answer, err error) {
 	for attempt := 0; ; attempt++ {
 		answer, err := try()

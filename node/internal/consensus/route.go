@@ -15,8 +15,8 @@ import (
 	"example.com/tenure/node/internal/identity"
 )
 
-// Endpoint returns the node's own sequencer while it leads, else a connection to
-// the leader.
+// Endpoint returns the node's own sequencer while the node leads, and otherwise a connection to the
+// leader.
 func (rf *Raft) Endpoint(ctx context.Context) (route.Endpoint, error) {
 	if s := rf.sequencer.Load(); s != nil {
 		return local{s}, nil
@@ -28,8 +28,8 @@ func (rf *Raft) Endpoint(ctx context.Context) (route.Endpoint, error) {
 	return route.Remote{Conn: conn, Flags: wire.FlagForwarded}, nil
 }
 
-// leaderConn returns a connection to the node that leads, as far as this one
-// knows. An error is definite: nothing was sent.
+// leaderConn returns a connection to the leader that this node knows. After an error, no request
+// has been sent.
 func (rf *Raft) leaderConn(ctx context.Context) (*wire.Conn, error) {
 	id, addr := rf.Leader()
 	switch {
@@ -40,7 +40,7 @@ func (rf *Raft) leaderConn(ctx context.Context) (*wire.Conn, error) {
 	case id == rf.cfg.ID:
 		return nil, &tenure.UnavailableError{Reason: "this node was elected and does not lead yet"}
 	}
-	if rf.peers.Probes(id).FailsProbes() { // the dial continues, but the caller should look for another way
+	if rf.peers.Probes(id).FailsProbes() { // Stop waiting early, so that the caller can try a relay. The dial continues.
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, rf.cfg.ElectionTimeout)
 		defer cancel()
@@ -52,8 +52,7 @@ func (rf *Raft) leaderConn(ctx context.Context) (*wire.Conn, error) {
 	return conn, nil
 }
 
-// Leader returns the id and the address of the node that leads, "" if none is
-// known.
+// Leader returns the leader's ID and address. Both are empty if no leader is known.
 func (rf *Raft) Leader() (id, addr string) {
 	r := rf.instance.Load()
 	if r == nil {
@@ -75,8 +74,8 @@ func (l local) Lease(ctx context.Context, b route.Batch) []tenure.Result {
 	return results
 }
 
-// AsUnavailable returns err as a [*tenure.UnavailableError], unless it is nil or
-// another error of the vocabulary. It is 'not applied' only where that is sure.
+// AsUnavailable converts err to a [*tenure.UnavailableError], unless it is nil or already one of
+// package tenure's errors. The result says "not applied" only if that is certain.
 func AsUnavailable(err error) error {
 	var unavailable *tenure.UnavailableError
 	known := errors.Is(err, raft.ErrNotLeader) || errors.Is(err, raft.ErrEnqueueTimeout) || errors.Is(err, raft.ErrLeadershipTransferInProgress)
@@ -86,9 +85,9 @@ func AsUnavailable(err error) error {
 	return route.Unavailable(err)
 }
 
-// AtLeader runs f if this node leads, and else asks the leader for the operation,
-// if that may still be passed on. It waits for a leader until ctx ends. Its errors
-// are those of the vocabulary, or a [*wire.NotLeader] if nothing may be passed on.
+// AtLeader runs f if this node leads. Otherwise it forwards the operation op to the leader, and
+// waits for a leader until ctx is cancelled. If hops is 0, it returns a [*wire.NotLeader] instead
+// of forwarding. All other errors are those of package tenure.
 func (rf *Raft) AtLeader(ctx context.Context, hops int, op byte, ask, answer any, f func(context.Context) error) error {
 	ctx, cancel := rf.life.Bound(ctx)
 	defer cancel()
@@ -104,7 +103,7 @@ func (rf *Raft) AtLeader(ctx context.Context, hops int, op byte, ask, answer any
 			err = conn.Ask(ctx, op, wire.FlagForwarded, ask, answer)
 		}
 		if errors.Is(err, raft.ErrLeadershipTransferInProgress) {
-			err = rf.NotLeader() // any more, in a moment
+			err = rf.NotLeader() // This node is about to lose the leadership.
 		}
 		var notLeader *wire.NotLeader
 		switch {
@@ -119,7 +118,8 @@ func (rf *Raft) AtLeader(ctx context.Context, hops int, op byte, ask, answer any
 	}
 }
 
-// NotLeader says that this node does not lead, and who does.
+// NotLeader returns the error for a request that needs the leader. It names the leader, if one is
+// known.
 func (rf *Raft) NotLeader() *wire.NotLeader {
 	id, addr := rf.Leader()
 	return &wire.NotLeader{LeaderID: id, LeaderAddr: addr}
@@ -135,7 +135,8 @@ func (rf *Raft) ApplySettings(ctx context.Context, settings fsm.Settings) error 
 	return local{s}.Lease(ctx, b)[0].Err
 }
 
-// LargestTTL is the cluster's, as far as this node knows.
+// LargestTTL returns the cluster's largest TTL in this node's state, or [tenure.MaxTTL] if the
+// state has none yet.
 func (rf *Raft) LargestTTL() time.Duration {
 	if _, largest := rf.machine.Cluster(); largest > 0 {
 		return largest
@@ -143,8 +144,9 @@ func (rf *Raft) LargestTTL() time.Duration {
 	return tenure.MaxTTL
 }
 
-// AskableTTL is the longest that a request may ask for, as far as this node can
-// say: the largest TTL may have been raised by an entry that it has yet to apply.
+// AskableTTL returns the TTL above which this node may refuse a request. Only an established leader
+// uses the cluster's largest TTL, because another node may not have applied an entry that raises
+// it.
 func (rf *Raft) AskableTTL() time.Duration {
 	if s := rf.sequencer.Load(); s != nil && s.Established() {
 		return rf.LargestTTL()

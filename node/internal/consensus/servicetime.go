@@ -31,7 +31,8 @@ type serviceTime struct {
 }
 
 // note records that a leader works now, and returns the time served since the last outage.
-// Gaps hardly count, so leaders that fail in quick succession do not use up a head start.
+// A gap counts as at most serviceBeat, so leaders that fail in quick succession do not use up a
+// head start.
 func (s *serviceTime) note() time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -48,8 +49,8 @@ func (s *serviceTime) note() time.Duration {
 	return s.served
 }
 
-// assumeOutage is for a node that is elected before it has seen a leader. It cannot know
-// how long there was none.
+// assumeOutage records an outage if this node is elected before it has seen any leader. Such a node
+// cannot know how long the cluster has been without a leader.
 func (s *serviceTime) assumeOutage() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -29,7 +29,7 @@ func (rf *Raft) raftConfig() *raft.Config {
 	c.ShutdownOnRemove = false
 	c.SnapshotInterval = snapshotInterval
 	c.SnapshotThreshold = rf.cfg.SnapshotThreshold
-	// One entry is in flight, so this is always far more than is uncommitted.
+	// Only one entry is in flight, so the trailing entries always include all uncommitted ones.
 	c.TrailingLogs = max(minTrailingLogs, rf.cfg.SnapshotThreshold/2)
 	c.NoLegacyTelemetry = true
 	c.Logger = logging.ForRaft(rf.life.Context(), rf.log.Named("raft"), rf.cfg.Seats)
@@ -37,7 +37,7 @@ func (rf *Raft) raftConfig() *raft.Config {
 }
 
 const (
-	snapshotInterval = time.Second // to see whether one is due
+	snapshotInterval = time.Second // Raft checks at this interval whether a snapshot is due.
 	minTrailingLogs  = 64
 )
 
@@ -91,8 +91,8 @@ func (rf *Raft) Start(ctx context.Context, p *port.Port, directory Directory) (f
 	return true, nil
 }
 
-// cachedEntries is how many of the newest entries are kept in memory: what is
-// about to be sent to the followers and to be applied, of up to 128 KiB each.
+// cachedEntries is the number of recent entries that stay in memory, because Raft is about to
+// replicate and apply them. Each has up to 128 KiB.
 const cachedEntries = 32
 
 // newRaft starts Raft with a log cache. Without it, Raft would read each new entry from the
@@ -131,14 +131,14 @@ func shutLate(t *port.Transport, started <-chan error, r **raft.Raft) {
 	_ = t.Close()
 }
 
-// writeConfiguration writes Raft's first configuration on a first member, unless an earlier
-// start did.
+// writeConfiguration writes Raft's first configuration if this node is one of the cluster's initial
+// members, unless an earlier start has written it.
 func (rf *Raft) writeConfiguration(config *raft.Config, stores storage.Stores) error {
 	promise := rf.self.Get().Promise
 	if !promise.Stands {
 		return nil
 	}
-	var first raft.Configuration // the same on all first members
+	var first raft.Configuration // All initial members write the same configuration.
 	for _, f := range promise.Cluster.Members {
 		first.Servers = append(first.Servers, raft.Server{Suffrage: raft.Voter, ID: identity.ServerID(f.ID, f.Incarnation), Address: raft.ServerAddress(f.Addr)})
 	}
@@ -152,9 +152,9 @@ func (rf *Raft) writeConfiguration(config *raft.Config, stores storage.Stores) e
 	return completeBootstrap(stores, first)
 }
 
-// completeBootstrap writes the first entry of the log if a crash came between
-// the first term, which BootstrapCluster writes before it, and the entry. In
-// that state nothing was ever sent or voted for.
+// completeBootstrap writes the first log entry if it is missing. BootstrapCluster writes the first
+// term before that entry, so a crash can leave only the term. The repair is safe, because such a
+// node has neither sent a request nor voted.
 func completeBootstrap(stores storage.Stores, first raft.Configuration) error {
 	last, err := stores.Log.LastIndex()
 	if err != nil || last > 0 {
@@ -208,10 +208,10 @@ func (rf *Raft) openTransport(p *port.Port, directory Directory) *port.Transport
 	})
 }
 
-// Bounds of the steps of a shutdown.
+// These constants limit the steps of a shutdown.
 const (
 	drainTime = 300 * time.Millisecond
-	raftTime  = 300 * time.Millisecond // taken twice
+	raftTime  = 300 * time.Millisecond // raftTime applies once to the transport, and once to Raft.
 )
 
 // Shutdown lets the pending proposals end, and stops Raft. The caller must close the port, and
@@ -223,7 +223,7 @@ func (rf *Raft) Shutdown() (wait func()) {
 		return func() {}
 	}
 	stopped := r.Shutdown()
-	lifetime.Within(raftTime, func() { _ = rf.transport.Close() }) // ends what Raft still sends
+	lifetime.Within(raftTime, func() { _ = rf.transport.Close() }) // This aborts Raft's outgoing requests.
 	return func() {
 		if !lifetime.Within(raftTime, func() { _ = stopped.Error() }) {
 			rf.log.Warn("Raft did not stop in time")
@@ -231,8 +231,8 @@ func (rf *Raft) Shutdown() (wait func()) {
 	}
 }
 
-// wakeAfterFailure runs when the node has stopped. If its disk failed, Raft's main loop has not
-// noticed that yet. It does when it stores an entry, and then fails all that wait for one.
+// wakeAfterFailure runs when the node has stopped. Raft's main loop notices a failed disk only when
+// it stores an entry, so this function submits one. Raft then fails all pending futures of entries.
 func (rf *Raft) wakeAfterFailure(r *raft.Raft) {
 	if err := rf.life.Err(); err != nil && !errors.Is(err, lifetime.ErrClosed) {
 		r.Barrier(enqueueTimeout)

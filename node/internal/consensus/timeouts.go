@@ -82,7 +82,7 @@ func (p *pacer) conditions(r *raft.Raft) pace.Conditions {
 	}
 	term := r.CurrentTerm()
 	if len(c.Voters) < c.Quorum || p.goodTerm.Load() == 0 {
-		p.goodTerm.Store(term) // longer timeouts cannot replace a majority
+		p.goodTerm.Store(term) // Do not count these terms as failed: longer timeouts cannot help without a majority.
 	}
 	if good := p.goodTerm.Load(); term > good {
 		c.FailedTerms = term - good - 1
@@ -103,7 +103,7 @@ func setTimeouts(c *raft.ReloadableConfig, state raft.RaftState, t pace.Timeouts
 	c.ElectionTimeout = max(t.Election, t.Contact)
 	switch {
 	case state == raft.Leader:
-		c.HeartbeatTimeout = configured // it sets the pause between heartbeats
+		c.HeartbeatTimeout = configured // On a leader, this value determines the interval of heartbeats.
 	case state == raft.Candidate && c.HeartbeatTimeout <= c.ElectionTimeout:
 		// Any drop of this value would restart the candidate's timer, and delay its next attempt.
 		c.HeartbeatTimeout = max(c.HeartbeatTimeout, t.Contact)
@@ -141,7 +141,7 @@ func (p *pacer) showPresence(r *raft.Raft) {
 	}
 }
 
-// slowness is what the log has last said about the timeouts.
+// slowness is the state of the timeouts that the node has last logged.
 type slowness int
 
 const (
@@ -150,7 +150,8 @@ const (
 	tooSlow
 )
 
-// logSlowness logs when the cluster gets slower than logged says, or has recovered.
+// logSlowness logs a message if the cluster has become slower than the state logged, or has
+// recovered. It returns the state for the next call.
 func (p *pacer) logSlowness(t pace.Timeouts, logged slowness) slowness {
 	configured := p.raft.cfg.ElectionTimeout
 	fields := []any{

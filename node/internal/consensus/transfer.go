@@ -66,7 +66,8 @@ func (rf *Raft) awaitHeir(ctx context.Context, c raft.Configuration, id string, 
 // transferPoll is how often a transfer checks its progress.
 const transferPoll = 10 * time.Millisecond
 
-// heirPatience is shorter than the CLI's default timeout, so that the operator sees the cause.
+// heirPatience is how long a transfer waits for its target, unless the election timeout is longer.
+// It is shorter than the CLI's default timeout, so that the operator sees the cause of a failure.
 const heirPatience = 3 * time.Second
 
 // heir returns the given voter, and when it last confirmed all committed entries. If id is
@@ -95,7 +96,7 @@ func (rf *Raft) awaitTransfer(ctx context.Context, want string) error {
 	defer cancel()
 	for {
 		switch id, _ := rf.Leader(); {
-		case id == "" || id == rf.cfg.ID: // not yet
+		case id == "" || id == rf.cfg.ID: // No other node leads yet.
 		case want == "" || id == want:
 			return nil
 		default:
@@ -118,20 +119,19 @@ const (
 	handOverPoll = 2 * time.Millisecond
 )
 
-// HandOver gives leadership to another voter, so that nobody waits for an
-// election. It is worth one try of bounded length.
+// HandOver transfers the leadership before this node closes, so that the cluster need not wait for
+// an election timeout. It makes one attempt, with a time limit.
 func (rf *Raft) HandOver() {
 	r := rf.instance.Load()
 	if r == nil || rf.life.Err() != nil || r.State() != raft.Leader || rf.Voters() < 2 || rf.guard.Stalled() {
 		return
 	}
-	// Not by the transfer's future: Raft never answers it if its main loop
-	// stands in a broken disk, and whoever waits for it is left behind. And not to whom
-	// Raft would choose: that may be one that has died since the last entry.
-	// The node keeps leading while it waits for the next response.
+	// Raft's own choice of a target could be a voter that has died since the last entry, so this node
+	// keeps leading until a voter responds, and chooses that voter. It then polls Raft's state, because
+	// the transfer's future never resolves if the main loop is blocked on a failed disk.
 	ctx, cancel := context.WithTimeout(rf.life.Context(), lifetime.Grid)
 	defer cancel()
-	_, _ = rf.awaitHeir(ctx, rf.Latest(), "", time.Now()) // without a response, the last one decides
+	_, _ = rf.awaitHeir(ctx, rf.Latest(), "", time.Now()) // After a timeout, the voter that responded last is the target.
 	heir, _ := rf.heir(rf.Latest(), "")
 	r.LeadershipTransferToServer(heir.ID, heir.Address)
 	deadline := time.Now().Add(handOverTime)
