@@ -18,44 +18,45 @@ import (
 	"example.com/tenure/node/internal/peers"
 )
 
-// How nodes are found that were started again at another address, also most of
-// them at once.
+// This file finds nodes that have restarted at another address, even if a majority has moved.
 //
-// Raft's configuration has the addresses, but only a leader can change it, and
-// the nodes that moved may be needed to elect one. So an address is no more than a
-// place to look: a server is who shows its id and incarnation there, in both
-// directions of a connection. Nodes without a leader ask wherever another may be.
-// By that they tell it where they are, and learn from the answer where others were
-// heard of, to ask there, too. Raft then reaches each where it was met last. Once
-// there is a leader, those that moved have it correct the configuration.
+// Raft's configuration has the addresses, but only a leader can change it, and electing a leader
+// may need the votes of the nodes that have moved. An address is therefore only a hint. Both ends
+// of a connection identify themselves by their ID and incarnation.
+//
+// A node without a leader contacts every address at which a member may be. Each request reports the
+// node's own address, and each response lists further addresses to try. Raft can then reach a
+// member at the address of its last contact. Once there is a leader, each node that has moved asks
+// that leader to correct the configuration.
 
-// Greeted notes who says hello.
+// Greeted records a peer's handshake, and logs an error if the peer uses a copy of this node's data
+// directory.
 func (m *Membership) Greeted(peer wire.Hello) {
 	if peer.NodeID == "" {
 		return
 	}
 	m.peers.Heard(peer)
 	if m.port.Load() == nil {
-		return // it does not know yet where it is itself
+		return // This node does not know its own address yet.
 	}
 	if self := m.self.Get(); peer.NodeID == self.ID && peer.Incarnation == self.Incarnation && peer.Addr != m.Addr() {
 		m.log.Error("another process was started with a copy of this node's data directory: stop that process and retire the copy", "addr", peer.Addr)
 	}
 }
 
-// SilenceOf is for how long this node has not heard of a server, as far as it
-// can tell: not for longer than it runs.
+// SilenceOf returns the time since this node's last contact with a server. The result is at most
+// this node's uptime.
 func (m *Membership) SilenceOf(server raft.ServerID) time.Duration {
 	return min(m.life.Uptime(), time.Since(m.peers.Get(server).HeardAt))
 }
 
-// nowhere follows the id of a member in the address of one that has moved, until
-// it tells where it is.
+// nowhere is the suffix of a placeholder address. The configuration lists a member that has moved
+// under its ID and this suffix, until the member reports its new address.
 const nowhere = wire.Nowhere
 
-// Find says where a server of Raft's configuration may be: where that has it, and
-// else where it was last heard of. The order matters to a node whose data folder
-// was copied: nobody turns to the copy while the original is there.
+// Find returns the addresses at which a server may be: first the one in Raft's configuration, and
+// then that of the last contact. If the server's data directory was copied, this order keeps its
+// peers from using the copy while the original responds.
 func (m *Membership) Find(server raft.ServerID) (id, incarnation string, addrs []string) {
 	for _, s := range m.raft.Latest().Servers {
 		if s.ID == server && !strings.HasSuffix(string(s.Address), nowhere) {
@@ -69,7 +70,7 @@ func (m *Membership) Find(server raft.ServerID) (id, incarnation string, addrs [
 	return id, incarnation, addrs
 }
 
-// places are all addresses at which a member may be, as far as this node knows.
+// places returns all addresses at which a member may be, as far as this node knows.
 func (m *Membership) places() []string {
 	var addrs []string
 	for _, s := range m.raft.Latest().Servers {
@@ -79,11 +80,11 @@ func (m *Membership) places() []string {
 	return addrs
 }
 
-// manyPlaces bounds at how many addresses a node looks for the others at a time.
+// manyPlaces limits the number of addresses that one call of meet contacts.
 const manyPlaces = 1 << 10
 
-// meet looks for the other members wherever one may be, and wherever those that
-// answer know of another one.
+// meet contacts every address at which a member may be, and every further address that the
+// responses list.
 func (m *Membership) meet(timeout time.Duration) {
 	ctx, cancel := context.WithTimeout(m.life.Context(), timeout)
 	defer cancel()
@@ -120,10 +121,11 @@ func (m *Membership) meet(timeout time.Duration) {
 	visits.Wait()
 }
 
-// lookAt asks who is at an address, and notes it.
+// lookAt asks the node at addr for its identity, records the contact, and exchanges known moves
+// with that node.
 func (m *Membership) lookAt(ctx context.Context, addr string) (*wire.Identity, error) {
 	if strings.HasSuffix(addr, nowhere) {
-		return nil, errors.New("the member's new address is not known yet") // and no name server need be asked
+		return nil, errors.New("the member's new address is not known yet") // This avoids a DNS lookup.
 	}
 	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
 	defer cancel()
@@ -139,20 +141,20 @@ func (m *Membership) lookAt(ctx context.Context, addr string) (*wire.Identity, e
 	return who, m.LearnMoves(who.KnownMoves)
 }
 
-// errCopied is why a node stops whose data another process uses, too.
+// errCopied stops a node if another process runs on a copy of its data directory.
 var errCopied = errors.New("another process runs with a copy of this node's data directory: stop one of them permanently; " +
 	"a new node needs its own id and an empty directory")
 
-// copied says that another process has this node's data. Two of them would vote
-// in one name. The one at the address that the cluster has may go on.
+// copied reports whether who is another process with a copy of this node's data directory. Both
+// processes would vote as the same server, so only the one at the configured address may continue.
 func (m *Membership) copied(who *wire.Identity) bool {
 	self := m.self.Get()
 	return who.Process != m.process && who.ID == self.ID && who.Incarnation == self.Incarnation
 }
 
-// checkCopied refuses to start beside the process of which this one has the data,
-// if that is where the cluster last knew the node, or, of a restored cluster that knows
-// nobody's address yet, where the config names one.
+// checkCopied returns an error if a process with a copy of this node's data directory runs at last,
+// which is the node's previous address. A restored directory has no previous address, so the check
+// then uses Config.Addrs.
 func (m *Membership) checkCopied(ctx context.Context, last string) error {
 	places := []string{last}
 	if last == identity.RestoredAddr {
@@ -171,12 +173,13 @@ func (m *Membership) checkCopied(ctx context.Context, last string) error {
 		})
 	}
 	visits.Wait()
-	found[len(places)] = ctx.Err() // then not all were asked
+	found[len(places)] = ctx.Err() // After a cancellation, the check may be incomplete.
 	return errors.Join(found...)
 }
 
-// announce sees to it that the others find this node, at its start and whenever
-// no leader does.
+// announce makes this node's address known, until the node stops. While no leader contacts the
+// node, it contacts the other members. Once a leader does, it verifies its address in the
+// configuration.
 func (m *Membership) announce() {
 	missing := 0
 	for known := false; m.life.Running(); m.life.Pause(lifetime.OnGrid(lifetime.Grid)) {
@@ -195,16 +198,15 @@ func (m *Membership) announce() {
 	}
 }
 
-// lookPatience is how many times in a row a node has to be missing at the address
-// that the cluster has, before it gives that the one which it advertises. A name
-// may take a while to point to it.
+// lookPatience is the number of checks in which a node must fail to reach itself at its listed
+// address, before it replaces that address with the advertised one. A DNS name can take a while to
+// resolve to the node.
 const lookPatience = 3
 
-// tellAddress corrects the address that the cluster has for this node, and
-// reports whether it is right. What counts is what the cluster has, whatever this
-// node remembers: it may have moved twice, or have been stopped between telling
-// and noting that it did. Where the cluster has a name for the node, or an address
-// that leads to it, that stays.
+// tellAddress reports whether the cluster's configuration has a correct address for this node, and
+// otherwise asks the leader to change it. It relies on the leader's list instead of the stored
+// address, because the node may have moved twice, or may have stopped before it stored a change. A
+// listed name or address that leads to this process is kept.
 func (m *Membership) tellAddress(missing *int) (known bool, err error) {
 	ctx, cancel := context.WithTimeout(m.life.Context(), admissionTimeout)
 	defer cancel()
@@ -239,7 +241,7 @@ func (m *Membership) tellAddress(missing *int) (known bool, err error) {
 	}
 	err = m.Join(ctx, &wire.Join{ID: self.ID, Incarnation: self.Incarnation, Addr: now, Nonvoter: !listed.Voter}, 1)
 	var refused *tenure.InvalidError
-	if errors.As(err, &refused) && refused.Field == doubledField { // the leader sees the other process, if this one doesn't
+	if errors.As(err, &refused) && refused.Field == doubledField { // The leader has found a copy that this node cannot reach.
 		m.life.Fail(fmt.Errorf("at %s %w", listed.Addr, errCopied))
 	}
 	return false, err

@@ -39,11 +39,13 @@ type Config struct {
 	AbandonedRestore string
 	LargestTTL       time.Duration
 	ElectionTimeout  time.Duration
-	// Seats is true if a keeper has the node admitted.
+	// Seats is true with voter seats. The node then waits until its seats.Keeper requests its
+	// admission.
 	Seats bool
-	// MayGrant is false while the keeper keeps a restarted node from taking part in Raft.
+	// MayGrant returns false while the keeper forbids a restarted node to take part in Raft.
 	MayGrant func() bool
-	// Arbiter is nil unless a store's record, and no peer, says which cluster has superseded which.
+	// Arbiter is set with automatic recovery. The store's record then decides which cluster has
+	// superseded which, and the claims of peers are ignored.
 	Arbiter httpapi.Arbiter
 	// Addrs returns the addresses that the configuration or the keeper names.
 	Addrs func() []string
@@ -58,7 +60,7 @@ type Config struct {
 	Raft      *consensus.Raft
 }
 
-// A Membership is one node's place in its cluster. It is safe for concurrent use.
+// A Membership manages one node's membership in its cluster. It is safe for concurrent use.
 type Membership struct {
 	raft    *consensus.Raft
 	guard   *storage.Guarded
@@ -112,7 +114,7 @@ func New(cfg Config) (*Membership, error) {
 	return m, m.checkSuperseded()
 }
 
-// Listening reports that the node's port is open.
+// Listening records that the node's port is open.
 func (m *Membership) Listening(p *port.Port) { m.port.Store(p) }
 
 // Start starts Raft if the node already belongs to a cluster. Otherwise it
@@ -167,7 +169,7 @@ func (m *Membership) participate(ctx context.Context) error {
 // stops the node after any other error.
 func (m *Membership) takePart() error {
 	for {
-		before := m.guard.Shortages() // Raft's errors don't say what was missing
+		before := m.guard.Shortages() // Raft's errors do not show whether a shortage was the cause.
 		err := m.participate(m.life.Context())
 		if err == nil {
 			return nil

@@ -22,8 +22,8 @@ import (
 // ErrRemoved stops a node that was removed from the cluster.
 var ErrRemoved = errors.New("this node was removed from the cluster: to add it again, empty its data directory and start it with the address of a member to join")
 
-// watchMembership finds out that this node was removed while it could not hear
-// of it, and stops it: else it would ask for votes for ever.
+// watchMembership stops this node once it finds that the node was removed. A node that has missed
+// its removal would otherwise request votes forever.
 func (m *Membership) watchMembership() {
 	for m.life.Running() {
 		m.life.Pause(lifetime.OnGrid(peers.ProbeInterval))
@@ -35,15 +35,15 @@ func (m *Membership) watchMembership() {
 	}
 }
 
-// isRemoved asks the others, while this node hears of no leader, whether they
-// still count it as a member. It was one, since it takes part (see join), and their list
-// is one that the leader's log confirmed.
+// isRemoved reports whether the cluster's member list lacks this node. It asks other nodes only
+// while no leader contacts this one. Absence proves a removal, because a node starts Raft only
+// after it has become a member (see join), and the leader confirms the list with a log entry.
 func (m *Membership) isRemoved() bool {
 	self := m.self.Get()
 	if silence := m.raft.Silence(); silence >= 0 && silence < peers.ProbeInterval {
 		return false
 	}
-	for _, addr := range m.admitters() { // it may have been removed before it heard of any member
+	for _, addr := range m.admitters() { // The node may have been removed before it received any configuration.
 		if members := m.membersAt(addr); len(members) > 0 {
 			return !slices.ContainsFunc(members, func(o tenure.Member) bool { return o.ID == self.ID && o.Incarnation == self.Incarnation })
 		}
@@ -51,8 +51,9 @@ func (m *Membership) isRemoved() bool {
 	return false
 }
 
-// membersAt asks the node at an address for the members. One of another cluster has no
-// say: the connection may be older than this node's own.
+// membersAt returns the member list from the node at addr, or nil if the request fails or that node
+// belongs to another cluster. It compares the cluster IDs itself, because the connection may have
+// been opened before this node had a cluster.
 func (m *Membership) membersAt(addr string) (members []tenure.Member) {
 	ctx, cancel := context.WithTimeout(m.life.Context(), peers.ProbeInterval+pace.Longest(m.cfg.ElectionTimeout))
 	defer cancel()
@@ -62,7 +63,7 @@ func (m *Membership) membersAt(addr string) (members []tenure.Member) {
 	return members
 }
 
-// Remove has the leader remove a member.
+// Remove asks the leader to remove a member.
 func (m *Membership) Remove(ctx context.Context, id string, hops int) error {
 	if err := identity.ValidateID("id", id); err != nil {
 		return err

@@ -13,18 +13,20 @@ import (
 	"example.com/tenure/node/internal/lifetime"
 )
 
-// checkRestoredTwice refuses to start beside a cluster that was restored from a backup of
-// the same one: both would grant. At least one finds the other, since each listens before it
-// looks. One that has run is waited for, and one that never did gives way, for good: else it
-// would start as soon as the other is away for a moment. Of two that never ran that is the
-// one with the lower cluster id.
+// checkRestoredTwice returns an error if another running cluster was restored from a backup of the
+// same cluster as this one, because both would grant the same keys. Each node listens before it
+// checks, so at least one of them finds the other.
+//
+// A node that has never run yields to one that has. If neither has run, the node with the lower
+// cluster ID yields. It yields permanently, or it could start during a brief outage of the other
+// cluster. A node that does not yield waits for the other to stop, and fails after a timeout.
 func (m *Membership) checkRestoredTwice(ctx context.Context) error {
 	self := m.self.Get()
 	if len(self.Predecessors) == 0 || m.cfg.Arbiter != nil {
 		return nil
 	}
 	newcomer, patience := self.Addr == identity.RestoredAddr, 6*surveyTimeout
-	if newcomer { // still longer than one that gives way takes to look and to end
+	if newcomer { // This is still longer than the other node needs to check and to yield.
 		patience = 4 * surveyTimeout
 	}
 	var others sync.Map
@@ -36,12 +38,12 @@ func (m *Membership) checkRestoredTwice(ctx context.Context) error {
 				other = found.(*wire.Hello)
 			}
 		}
-		if other == nil || ctx.Err() != nil { // then not all were asked
+		if other == nil || ctx.Err() != nil { // After a cancellation, the check may be incomplete.
 			return ctx.Err()
 		}
 		if newcomer && (other.HasRun || self.ClusterID < other.ClusterID) || time.Since(begun) >= patience {
 			var err error
-			if newcomer { // also if the other has fallen silent: the next start would know nothing of it
+			if newcomer { // Yield even if the other node is now silent, because the next start would not know of it.
 				err = m.self.Change(func(i *identity.Identity) error { i.Removed = true; return nil })
 			}
 			return errors.Join(err, fmt.Errorf("two clusters were restored from backups of one: %s (this node) and %s (node %s); only one may run: "+
@@ -50,9 +52,9 @@ func (m *Membership) checkRestoredTwice(ctx context.Context) error {
 	}
 }
 
-// lookBeside notes, by address, the nodes that the config names and that belong to another
-// cluster with a predecessor of this one's. One that was seen has gone when somebody else
-// is there, or nobody takes a connection: one that doesn't answer may still be there.
+// lookBeside contacts Config.Addrs, and stores in others, by address, each node of another cluster
+// that shares a predecessor with this one. It deletes an entry only if a different node responds at
+// that address, or if the connection is refused. A node that is merely silent may still be running.
 func (m *Membership) lookBeside(ctx context.Context, self identity.Identity, others *sync.Map) {
 	var visits sync.WaitGroup
 	for _, addr := range m.cfg.Addrs() {
@@ -61,8 +63,8 @@ func (m *Membership) lookBeside(ctx context.Context, self identity.Identity, oth
 			var refused *wire.Refused
 			answered := errors.As(err, &refused)
 			switch {
-			case answered && refused.Code == wire.CodeOtherCluster && !slices.Contains(self.Predecessors, refused.Peer.ClusterID) && // an old node gives way itself
-				!slices.Contains(refused.Peer.Predecessors, self.ClusterID) && // and so does this one; see Succeeded
+			case answered && refused.Code == wire.CodeOtherCluster && !slices.Contains(self.Predecessors, refused.Peer.ClusterID) && // A predecessor's node stops itself.
+				!slices.Contains(refused.Peer.Predecessors, self.ClusterID) && // This node stops for a successor in Succeeded.
 				slices.ContainsFunc(self.Predecessors, func(cluster string) bool { return slices.Contains(refused.Peer.Predecessors, cluster) }):
 				others.Store(addr, &refused.Peer)
 			case answered || err == nil || wire.IsRefused(err):

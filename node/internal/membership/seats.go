@@ -11,8 +11,8 @@ import (
 	"example.com/tenure/node/internal/identity"
 )
 
-// With voter seats, a node takes no step of its own toward a cluster. It stays empty until
-// its keeper has it admitted or calls Init.
+// With voter seats, a node neither bootstraps nor joins a cluster on its own. It stays empty until
+// its keeper requests its admission or calls Init.
 
 // CreateAlone creates a cluster whose only member is this node. That needs no consensus.
 func (m *Membership) CreateAlone(ctx context.Context) error {

@@ -33,7 +33,7 @@ const (
 	waitingEvery    = 10 * time.Second
 )
 
-// tell logs what the node waits for, if it is time to.
+// tell logs the reason if it has changed, within the limits of waitingPatience and waitingEvery.
 func (w *waiting) tell(log hclog.Logger) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
