@@ -71,7 +71,8 @@ func newAlarms[T any](f *Fleet[T], ready <-chan struct{}) *alarm.Scheduler {
 // RebuildAlarms makes the on-demand fleet with that name wake each tenant once, as
 // background work, so that it learns when the tenant's next alarm is due. Call it after
 // you first set Config.Alarm, restore or bootstrap the cluster, or restore tenants' data.
-// durable.Store.Keys lists the tenants.
+// durable.Store.Keys lists the tenants. The command 'tenure data wake' does the same as this
+// function.
 //
 // It runs in any process, at the pace of the fleet, and returns once the last wake is
 // scheduled. It can be repeated. The error matches [errors.ErrUnsupported] if no

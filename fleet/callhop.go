@@ -46,6 +46,7 @@ type callReply struct {
 // Calls returns a handler that serves the typed calls of other replicas, and passes
 // every other request to next. Make it the outermost handler of the server on
 // [Fleet.Listener], as package service does. No public request can make a call.
+// [Fleet.Create] and [Fleet.Delete] also need this handler to reach the responsible replica.
 func (f *Fleet[T]) Calls(next http.Handler) http.Handler {
 	f.setAttr(callsAttr, "1")
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -35,6 +35,10 @@ func Creating(ctx context.Context) bool { return local.Creating(ctx) }
 // empty: call Delete again. A later request opens an empty tenant unless Open rejects the name, so remove the
 // account first. To let an operator undo a deletion, see durable.Store.SetKeepDeleted.
 //
+// A rejection by Demand.Exists is not enough, because Exists may have accepted the name a moment
+// earlier. Call Delete outside the tenant's own requests and alarms. If the tenant's Open, Close or
+// request hangs on every replica, Delete fails until one of them restarts.
+//
 // If another replica is responsible and serves [Fleet.Calls], Delete forwards to it, and
 // returns that replica's error as a [*CallError]. If it does not serve them, or runs
 // 0.3.0 or earlier, the error is an [*ElsewhereError]. [DeleteTenant] needs no such server.

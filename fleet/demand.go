@@ -25,6 +25,9 @@ type Demand struct {
 	// filters: Open decides, by returning [ErrNoTenant]. A replica runs up to 64
 	// calls concurrently, and cancels each after Patience. Calls that seem to hang stop
 	// counting toward that limit.
+	//
+	// Without Exists, each unknown name costs two commits and can evict a tenant. To keep a mistyped
+	// name from creating a tenant, see [Fleet.Create].
 	Exists func(ctx context.Context, tenant string) (bool, error)
 }
 
@@ -42,7 +45,16 @@ var ErrFull = local.ErrFull
 // when idle. A sleeping tenant without an alarm costs neither the cluster nor the
 // replicas anything, and [Fleet.Delete] deletes a tenant.
 //
-// All replicas of the fleet must use OnDemand. A fleet cannot leave this mode.
+// A wake calls Demand.Exists, acquires the lease and calls Open, once for all waiting requests. It
+// costs one commit and at most one hop. After a crash or a failed Open, the tenant sleeps until it
+// is needed again.
+//
+// Exists and Open may call other tenants, such as one that holds the accounts. Pass their context
+// to [Fleet.Do] or to a typed call, so that the other tenant's wake does not queue behind its
+// callers. A call over plain HTTP loses that context.
+//
+// All replicas of the fleet must use OnDemand, or [Join] fails. A fleet cannot leave this mode.
+// UPGRADING.md has the steps to switch an existing fleet to it.
 func OnDemand(d Demand) Tenants {
 	d.Idle, d.MaxOpen = cmp.Or(d.Idle, DefaultIdle), cmp.Or(d.MaxOpen, DefaultMaxOpen)
 	return Tenants{demand: &d}
@@ -56,6 +68,9 @@ func (t Tenants) IsOnDemand() bool { return t.demand != nil }
 // wakes of other requests, and evicts no tenant that had a request in the last minute. If
 // that leaves no slot, it fails with [ErrFull]. It does not keep a tenant awake, and a
 // tenant that only background work has used closes afterwards.
+//
+// The fleet has no list of sleeping tenants. To visit all tenants, list the store with
+// durable.Store.Keys. To run such a loop on only one replica, take a lock.
 func Background(ctx context.Context) context.Context { return local.WithBackground(ctx) }
 
 // validate returns nil for a fleet that is not on-demand.

@@ -18,10 +18,9 @@ import (
 // or request hangs, Drain waits until its lease has expired. If ctx is cancelled, Drain
 // returns its error and leaves the remaining tenants to Close.
 //
-// Unless Config.Patience is set, the deadline of ctx decides how long finite requests may run. A tenant
-// with a long request is served until that request ends, but at most until about 20 s before the deadline.
-// It then holds new requests while the running ones reach an age of up to 15 s. Allow 50 s, which also
-// leaves time to forward the held requests. Without a deadline, the hold begins after 4 s.
+// Unless Config.Patience is set, the deadline of ctx decides how long finite requests may run.
+// Allow 50 s, which gives the times under "Long requests" in docs/reference/fleet.md. Without a
+// deadline, a tenant with a long request holds new requests after 4 s.
 //
 // An [OnDemand] tenant that has been idle for a minute is closed instead of moved.
 //
