@@ -12,6 +12,9 @@
 // should get its options from [Parse], or from [Options.Parse] if it has other defaults or its own
 // flag set. [Replica.Go] runs a background job or a second server. For only a lock or a leader, use package embedded.
 //
+// If the tenants' data is in your own PostgreSQL, MySQL or MariaDB database, use
+// [example.com/tenure/sqlfence] to refuse the late writes of a former owner.
+//
 // Instead of seeds, [Options.Peers] can name fixed voters, and [Options.Cluster] standalone nodes.
 //
 // [Start] turns on a table of the process's lease owners, with which a restarted replica releases
