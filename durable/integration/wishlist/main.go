@@ -28,7 +28,7 @@ func main() {
 	url := flag.String("db", "", "PostgreSQL `URL` of the service's tables")
 	readURL := flag.String("read-db", "", "`URL` of the same database for a role that may only read, used outside fenced transactions (default: --db)")
 	options := service.Parse()
-	options.Schemes = durable.Schemes{"postgres": store.Open}
+	options.Schemes = durable.Schemes{"postgres": store.Open, "postgresql": store.Open}
 	if *url == "" || flag.NArg() > 0 {
 		log.Fatal("set --db, and no arguments; see --help")
 	}
