@@ -4,8 +4,8 @@
 //	POST /ACCOUNT/ITEM   adds an item
 //	GET /ACCOUNT         returns the items, one per line
 //
-// Create the tables of schema.sql first. replica.go has the code that Tenure adds, and
-// docs/guides/service.md explains it.
+// Create the tables of schema.sql first. replica.go has the code that Tenure adds. The service
+// checks the epoch in its own statements, as the section "SQL" of docs/guides/fencing.md explains.
 package main
 
 import (
