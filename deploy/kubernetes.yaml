@@ -1,5 +1,5 @@
 # A three-node cluster at tenure-N.tenure.NAMESPACE.svc:7400.
-# docs/operations/kubernetes.md covers the image, the secret, updates and scaling.
+# docs/operations/standalone.md covers the image, the secret, updates and scaling.
 apiVersion: v1
 kind: Service
 metadata:
