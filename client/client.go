@@ -12,7 +12,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -31,7 +30,7 @@ type Config struct {
 	// Addrs are the HOST:PORT of some nodes of the cluster, preferably all. An address
 	// may be a DNS name or a TCP load balancer for several nodes: the client
 	// reconnects when the node behind it cannot serve. With voter seats, any replica
-	// leads the client to the voters.
+	// leads the client to the voters, and a load balancer may also lead to spares.
 	Addrs []string
 	// Network replaces TCP. Holders then have no lifeline; see holder.Config.
 	Network Network
@@ -166,7 +165,7 @@ func (c *Client) endpoint(ctx context.Context) (route.Endpoint, error) {
 	conn, node, err := c.conns.Get(ctx, addr)
 	if err != nil {
 		c.failed(addr)
-		return nil, &tenure.UnavailableError{Reason: fmt.Sprintf("%s can't be reached", addr), Err: err}
+		return nil, &tenure.UnavailableError{Reason: c.conns.Explain(addr + " can't be reached"), Err: err}
 	}
 	flags := wire.FlagForwarded // never passed on: this client finds the leader itself
 	if forward {

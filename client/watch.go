@@ -51,7 +51,7 @@ func (c *Client) try(ctx context.Context, key string, call func(context.Context,
 			cause = err
 		}
 		if ended := c.router.BackOff(ctx, attempt); ended != nil {
-			return &tenure.UnavailableError{Key: key, Reason: cause.Error(), Err: ended}
+			return &tenure.UnavailableError{Key: key, Reason: c.conns.Explain(cause.Error()), Err: ended}
 		}
 	}
 }

@@ -17,6 +17,9 @@ type directory struct {
 	referred   atomic.Pointer[[]string] // from the latest hello that named the voters
 	directed   atomic.Pointer[[]string] // from Direct
 	permits    *permit.Source           // nil without automatic recovery
+
+	reachedVoter atomic.Bool            // A member has responded at its own address.
+	onlySpare    atomic.Pointer[string] // This address has led to a spare, and no member has responded since.
 }
 
 // Addrs returns the addresses at which a client's pool looks for its cluster, in the order

@@ -170,7 +170,7 @@ func (p *Pool) startDial(addr string) *dial {
 		slow := time.AfterFunc(dialTimeout, func() {
 			p.dialFailed(addr, d, fmt.Errorf("no connection to %s within %v: %w", addr, dialTimeout, context.DeadlineExceeded))
 		})
-		conn, peer, err := p.connect(addr)
+		conn, peer, err := p.connectPastSpares(addr)
 		slow.Stop()
 		if err != nil {
 			p.dialFailed(addr, d, err)
@@ -239,8 +239,8 @@ const (
 // has vanished.
 var connConfig = wire.Config{PingInterval: 500 * time.Millisecond, StallTimeout: 2 * time.Second, PingTimeout: 30 * time.Second}
 
-func (p *Pool) connect(addr string) (*wire.Conn, wire.Hello, error) {
-	ctx, cancel := context.WithTimeout(p.ctx, connectTimeout)
+func (p *Pool) connect(ctx context.Context, addr string) (*wire.Conn, wire.Hello, error) {
+	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
 	nc, err := p.network.Dial(ctx, addr)
 	if err != nil {
@@ -263,6 +263,7 @@ func (p *Pool) connect(addr string) (*wire.Conn, wire.Hello, error) {
 		_ = nc.Close()
 		return nil, wire.Hello{}, err
 	}
+	p.directory.noteMember(addr, peer)
 	return wire.NewConn(nc, connConfig), peer, nil
 }
 

@@ -129,6 +129,9 @@ func (p *Pin) Meet(addr string, node Hello) *Refused {
 		p.others = nil
 		return nil
 	}
+	if node.IsSpare() {
+		return &Refused{Code: CodeNotMember, Peer: node, Message: "it is a spare, and only a voter serves clients"}
+	}
 	if node.ClusterID == "" { // it could become a member of any while the connection stands
 		return &Refused{Code: CodeNotMember, Peer: node, Message: "it has no cluster yet"}
 	}
