@@ -7,6 +7,7 @@ import (
 
 	"example.com/tenure"
 	"example.com/tenure/internal/httpapi"
+	"example.com/tenure/internal/input"
 )
 
 var watchVerb = verb{
@@ -42,7 +43,7 @@ The event "missed" means that changes were lost: read the state again with
 			defer client.Close()
 			ctx, stop := untilSignal(ctx)
 			defer stop()
-			err = client.Watch(ctx, tenure.WatchOptions{Key: key.value, Prefix: *prefix}, c.watching, c.printer())
+			err = client.Watch(ctx, tenure.WatchOptions{Key: key.value, Prefix: *prefix}, c.watching, c.stalled, c.printer())
 			if ctx.Err() != nil {
 				return nil // the user has seen enough
 			}
@@ -54,6 +55,16 @@ The event "missed" means that changes were lost: read the state again with
 // watching tells that from now on every change is seen. It goes to standard
 // error in either format: standard output has the changes, and only those.
 func (c *call) watching() { fmt.Fprintln(c.stderr, "tenure watch: watching") }
+
+// stalled reports why the watch cannot resume, or with nil that it has resumed. Like watching,
+// it writes to standard error in either format.
+func (c *call) stalled(err error) {
+	if err == nil {
+		fmt.Fprintln(c.stderr, "tenure watch: resumed")
+		return
+	}
+	fmt.Fprintln(c.stderr, "tenure watch: cannot resume; retrying:", input.EscapeLines(c.out.redact(err.Error())))
+}
 
 // eventColumns has the columns of a table that is never complete.
 const eventColumns = "%-8v  %-9s  %-12v  %-12v  %s  %s\n"

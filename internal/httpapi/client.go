@@ -268,6 +268,9 @@ func (call call) refused(addr string, response *http.Response) error {
 			Reason: fmt.Sprintf("%s responded %s (%.100q), which is not a Tenure API response", addr, response.Status, bytes.TrimSpace(text))}
 	}
 	err = refusal.Err()
+	if errors.Is(err, tenure.ErrUnavailable) && response.Header.Get(VotersHeader) != "" {
+		err = spareRefusal{err}
+	}
 	if errors.Is(err, tenure.ErrUnavailable) {
 		return nodeRefusal{err}
 	}

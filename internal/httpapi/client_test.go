@@ -324,7 +324,7 @@ func sse(kind string, index uint64, key string, last bool) string {
 func collect(ctx context.Context, c *Client, o tenure.WatchOptions, count int) (seen []string, err error) {
 	enough := errors.New("enough")
 	begun := 0
-	err = c.Watch(ctx, o, func() { begun++ }, func(e Event) error {
+	err = c.Watch(ctx, o, func() { begun++ }, func(error) {}, func(e Event) error {
 		s := fmt.Sprintf("%s %d", e.Event, e.Index)
 		if e.Record != nil {
 			s += " " + e.Record.Key

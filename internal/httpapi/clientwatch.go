@@ -33,8 +33,9 @@ const (
 // on where it was, at the next node; it never calls each twice with one change,
 // and what it misses it says with an event named missed. It calls begun once,
 // before each, when a node watches: no change after that instant is overlooked.
+// It calls stalled with the cause when it cannot resume, and with nil once it has resumed.
 // The error is that of each, or else one of package tenure's.
-func (c *Client) Watch(ctx context.Context, o tenure.WatchOptions, begun func(), each func(Event) error) error {
+func (c *Client) Watch(ctx context.Context, o tenure.WatchOptions, begun func(), stalled func(error), each func(Event) error) error {
 	query := url.Values{}
 	if o.Prefix != "" {
 		query.Set("prefix", o.Prefix)
@@ -42,7 +43,7 @@ func (c *Client) Watch(ctx context.Context, o tenure.WatchOptions, begun func(),
 	if o.Key != "" {
 		query.Set("key", o.Key)
 	}
-	w := &watching{client: c, path: withQuery("/v1/watch", query), each: each}
+	w := &watching{client: c, path: withQuery("/v1/watch", query), each: each, stalled: stalled}
 	w.tell = sync.OnceFunc(begun)
 	if err := w.once(ctx); !w.goesOn(ctx, err) || !w.begun {
 		return err
@@ -59,6 +60,10 @@ type watching struct {
 	begun  bool   // a node has served the watch
 	tell   func() // tells the first time that one does
 
+	stalled   func(error)
+	isStalled bool
+	inOutage  bool // A node has lost the cluster, and no stream has worked since.
+
 	lastID string // of the newest entry that was seen whole, "" if none was told
 	// Of an entry that was seen in part and comes again after a cut: its index,
 	// how many of its events each has had, and how many came on this connection.
@@ -72,8 +77,32 @@ func (w *watching) goesOn(ctx context.Context, err error) bool {
 	return w.failed == nil && ctx.Err() == nil && !errors.Is(err, tenure.ErrInvalid)
 }
 
+// setStalled reports the start of a stall, or with nil its end.
+func (w *watching) setStalled(cause error) {
+	if w.isStalled != (cause != nil) {
+		w.isStalled = cause != nil
+		w.stalled(cause)
+	}
+}
+
+// noteHealth records what a line of the stream shows about its node. Status 200 shows nothing,
+// because a node without the cluster accepts a watch. It ends that watch before the first aliveComment.
+func (w *watching) noteHealth(line string) {
+	switch {
+	case strings.HasPrefix(line, endComment+lostCluster):
+		if w.inOutage {
+			w.setStalled(errors.New(strings.TrimPrefix(line, endComment)))
+		}
+		w.inOutage = true
+	case line == aliveComment, strings.HasPrefix(line, "data:"):
+		w.inOutage = false
+		w.setStalled(nil)
+	}
+}
+
 // resume connects again and again, until no node has served the watch for as
-// long as its patience lasts.
+// long as its patience lasts. It has no limit after a node has lost the cluster, because a
+// load balancer that checks /readyz leads nowhere until that outage is over.
 func (w *watching) resume(ctx context.Context) error {
 	since, pause := time.Now(), backOffFirst
 	for {
@@ -90,7 +119,10 @@ func (w *watching) resume(ctx context.Context) error {
 		}
 		if w.begun {
 			since, pause = time.Now(), backOffFirst
-		} else if time.Since(since) > patience {
+			continue
+		}
+		w.setStalled(err)
+		if !w.inOutage && time.Since(since) > patience {
 			return err
 		}
 	}
@@ -131,6 +163,7 @@ func (w *watching) read(body io.Reader, alive func()) error {
 	for lines.Scan() {
 		alive()
 		line := lines.Text()
+		w.noteHealth(line)
 		if line == "" {
 			if err := w.take(id, data); err != nil {
 				return err

@@ -239,7 +239,7 @@ func (c *Client) open(ctx context.Context, call call) (*http.Response, error) {
 			best, _ := c.choose(ctx, order, want, stagger)
 			order = startingAt(order, best)
 		}
-		response, err := c.attemptMonitored(ctx, call, order, body)
+		response, err := c.attemptPastSpares(ctx, call, order, body)
 		if err == nil {
 			served := time.Now()
 			if call.local { // does not show that the node is ready
@@ -253,10 +253,13 @@ func (c *Client) open(ctx context.Context, call call) (*http.Response, error) {
 			return nil, err
 		}
 		c.targets.prefer(order[1%len(order)], time.Time{})
-		if unavailable.MaybeApplied || ctx.Err() != nil {
+		if unavailable.MaybeApplied {
 			return nil, err
 		}
 		failed = further(failed, err)
+		if ctx.Err() != nil {
+			break
+		}
 		for _, voter := range c.targets.referred() {
 			if !slices.Contains(listed, voter) {
 				listed = append(listed, voter)

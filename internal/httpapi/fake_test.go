@@ -290,7 +290,11 @@ func (f *fake) Status() tenure.Status {
 		Records: len(f.records), Waiting: f.waiting, Members: slices.Clone(f.members)}
 }
 
-func (f *fake) Ready() error { return f.notReady }
+func (f *fake) Ready() error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.notReady
+}
 
 func (f *fake) Members(context.Context) ([]tenure.Member, error) {
 	f.mu.Lock()

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"example.com/tenure"
+	"example.com/tenure/internal/outcome"
 )
 
 const (
@@ -22,6 +23,17 @@ const (
 	// sendSize is how many bytes of events are put together before they are
 	// sent although more are ready.
 	sendSize = 32 << 10
+
+	// A watch checks its node every checkEvery, and ends if the node is not ready in more than
+	// maxUnready consecutive checks. An ordinary election takes less time.
+	checkEvery = time.Second
+	maxUnready = 5
+
+	// endComment starts the last comment of a stream. Clients match it, followed by lostCluster.
+	endComment  = ": the watch ends: "
+	lostCluster = "the node has lost the cluster"
+
+	aliveComment = ": alive"
 )
 
 // watch answers GET /v1/watch with server-sent events. The id of an event names
@@ -54,9 +66,10 @@ func (s *server) watch(r *request) error {
 		return reading(err)
 	}
 	r.writer.Header().Set("Content-Type", "text/event-stream")
+	r.writer.Header().Set("Connection", "close")     // A load balancer can then choose another node when the client resumes.
 	r.writer.Header().Set("X-Accel-Buffering", "no") // nginx buffers responses by default
-	stream := &stream{control: http.NewResponseController(r.writer), writer: r.writer, cluster: status.ClusterID}
-	fmt.Fprintf(&stream.buffer, "id: %s-%d\n\n", stream.cluster, start)
+	stream := &stream{control: http.NewResponseController(r.writer), writer: r.writer, node: s.backend, cluster: status.ClusterID}
+	stream.addPosition(start)
 	if another {
 		stream.add(change{event: tenure.Event{Kind: tenure.EventMissed, Index: start}, last: true})
 	}
@@ -92,10 +105,13 @@ func watchOptions(r *request) (o tenure.WatchOptions, cluster string, err error)
 
 // A stream writes the events of a watch.
 type stream struct {
-	control *http.ResponseController
-	writer  http.ResponseWriter
-	cluster string // its id
-	buffer  bytes.Buffer
+	control  *http.ResponseController
+	writer   http.ResponseWriter
+	node     Backend
+	cluster  string // its id
+	position uint64 // the index of the last ID without an event
+	unready  int    // the number of consecutive failed checks
+	buffer   bytes.Buffer
 }
 
 // A change is what Next returned.
@@ -105,8 +121,8 @@ type change struct {
 	err   error
 }
 
-// run writes what the watcher sees until one of the two ends, and closes the
-// watcher.
+// run writes what the watcher sees until ctx is cancelled, the watcher fails or the node
+// has lost the cluster. It closes the watcher.
 func (s *stream) run(ctx context.Context, watcher tenure.Watch) {
 	ctx, cancel := context.WithCancel(ctx)
 	changes := make(chan change, 64)
@@ -119,6 +135,8 @@ func (s *stream) run(ctx context.Context, watcher tenure.Watch) {
 	}()
 	tick := time.NewTicker(KeepAlive)
 	defer tick.Stop()
+	check := time.NewTicker(checkEvery)
+	defer check.Stop()
 	for {
 		if (len(changes) == 0 || s.buffer.Len() > sendSize) && !s.send() {
 			return
@@ -131,11 +149,49 @@ func (s *stream) run(ctx context.Context, watcher tenure.Watch) {
 			}
 			s.add(c)
 		case <-tick.C:
-			s.buffer.WriteString(": alive\n\n")
+			s.buffer.WriteString(aliveComment + "\n\n")
+		case <-check.C:
+			err := s.checkNode()
+			if err != nil {
+				s.skipUnwatched(watcher, changes)
+				s.end(err)
+				return
+			}
 		case <-ctx.Done():
 			return
 		}
 	}
+}
+
+// checkNode returns an error once the node has lost the cluster. The age of the watcher
+// cannot show that, because it is unknown on a node that has restarted without the cluster.
+func (s *stream) checkNode() error {
+	err := s.node.Ready()
+	if err == nil {
+		s.unready = 0
+		return nil
+	}
+	s.unready++
+	if s.unready <= maxUnready {
+		return nil
+	}
+	return fmt.Errorf("%s: %s", lostCluster, outcome.Reason(err))
+}
+
+// skipUnwatched advances the client past the changes of other keys, unless an event is still on
+// its way. A watch of a quiet key would otherwise resume from an index that no node has any more.
+func (s *stream) skipUnwatched(watcher tenure.Watch, changes <-chan change) {
+	// These reads follow the path of an event, so that none can pass between them.
+	applied := s.node.Status().AppliedIndex
+	if watcher.Age() >= 0 && len(changes) == 0 && applied > s.position {
+		s.addPosition(applied)
+	}
+}
+
+// addPosition adds an ID without an event.
+func (s *stream) addPosition(index uint64) {
+	s.position = index
+	fmt.Fprintf(&s.buffer, "id: %s-%d\n\n", s.cluster, index)
 }
 
 // pump hands on what the watcher sees, its end included, until ctx ends. What
@@ -174,7 +230,7 @@ func (s *stream) end(err error) {
 	if errors.Is(err, context.Canceled) {
 		return
 	}
-	fmt.Fprintf(&s.buffer, ": the watch ends: %s\n\n", strings.Join(strings.Fields(err.Error()), " "))
+	fmt.Fprintf(&s.buffer, endComment+"%s\n\n", strings.Join(strings.Fields(err.Error()), " "))
 	s.send()
 }
 
