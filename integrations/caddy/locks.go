@@ -116,6 +116,16 @@ func (s *lockingStorage) TryLock(ctx context.Context, name string) (bool, error)
 	return locked, err
 }
 
+// RenewLockLease implements certmagic.LockLeaseRenewer.
+func (s *lockingStorage) RenewLockLease(ctx context.Context, name string, duration time.Duration) error {
+	c, err := s.use()
+	if err != nil {
+		return err
+	}
+	defer s.endUse()
+	return c.RenewLockLease(ctx, name, duration)
+}
+
 // Unlock implements certmagic.Locker.
 func (s *lockingStorage) Unlock(ctx context.Context, name string) error {
 	c, err := s.use()
