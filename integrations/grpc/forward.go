@@ -134,6 +134,8 @@ func (a *attempt) sendRequests(owner grpc.ClientStream, in *inbox) error {
 func (a *attempt) relayResponses(owner grpc.ClientStream, client grpc.ServerStream) (metadata.MD, error) {
 	// Without a header, RecvMsg has the error.
 	if header, _ := owner.Header(); header != nil && header[keyDeclined] == nil {
+		// SendHeader refuses the whole header for one unusual value, which grpc.SetHeader accepts.
+		_ = grpc.SetHeader(client.Context(), takeUnsendable(header))
 		_ = client.SendHeader(relayed(header)) // an interceptor may have sent one
 	}
 	_, output := messageTypes(a.method)

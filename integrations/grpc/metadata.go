@@ -5,6 +5,7 @@ import (
 	"maps"
 	"net"
 	"net/netip"
+	"slices"
 	"strings"
 
 	"google.golang.org/grpc/metadata"
@@ -16,7 +17,7 @@ const (
 	keyPrefix   = "tenure-fleet-"
 	keyTenant   = keyPrefix + "tenant-bin"
 	keyPeer     = keyPrefix + "peer-bin"
-	keyOriginal = keyPrefix + "original-bin" // KEY=VALUE, for a key of hopKeys
+	keyOriginal = keyPrefix + "original-bin" // KEY=VALUE, for metadata that gRPC would replace or refuse
 	keyDeclined = keyPrefix + "declined"     // header and trailer: route the call again
 )
 
@@ -34,17 +35,41 @@ func (c *call) outgoing() metadata.MD {
 		md = metadata.MD{}
 	}
 	dropOwnKeys(md)
-	for _, key := range hopKeys {
-		for _, value := range md[key] {
+	for key, values := range takeUnsendable(md, hopKeys...) {
+		for _, value := range values {
 			md.Append(keyOriginal, key+"="+value)
 		}
-		delete(md, key)
 	}
 	md.Set(keyTenant, c.tenant)
 	if p, ok := peer.FromContext(c.ctx); ok && p.Addr != nil {
 		md.Set(keyPeer, p.Addr.String())
 	}
 	return md
+}
+
+// takeUnsendable removes the metadata that fails gRPC's validation from md, and returns it.
+// It also takes the given keys.
+func takeUnsendable(md metadata.MD, keys ...string) metadata.MD {
+	taken := metadata.MD{}
+	for key, values := range md {
+		if slices.Contains(keys, key) || !isSendable(key, values) {
+			taken[key] = values
+			delete(md, key)
+		}
+	}
+	return taken
+}
+
+// isSendable applies the rule of gRPC's client and of ServerStream.SendHeader. A receiver accepts any HTTP header.
+func isSendable(key string, values []string) bool {
+	if key == "" || strings.Trim(key, "abcdefghijklmnopqrstuvwxyz0123456789-_.") != "" {
+		return false
+	}
+	return strings.HasSuffix(key, "-bin") || !slices.ContainsFunc(values, hasUnprintable)
+}
+
+func hasUnprintable(value string) bool {
+	return strings.ContainsFunc(value, func(r rune) bool { return r < ' ' || r > '~' })
 }
 
 // restore gives a forwarded call the client's metadata and address. It removes
@@ -54,10 +79,12 @@ func restore(ctx context.Context) context.Context {
 	for _, key := range hopKeys {
 		delete(md, key)
 	}
+	originals := metadata.MD{}
 	for _, pair := range md[keyOriginal] {
 		key, value, _ := strings.Cut(pair, "=")
-		md.Append(key, value)
+		originals.Append(key, value)
 	}
+	maps.Copy(md, originals) // An interceptor before the router may have set a key on both replicas.
 	dropOwnKeys(md)
 	sender, _ := peer.FromContext(ctx)
 	client := &peer.Peer{Addr: sender.Addr, LocalAddr: sender.LocalAddr}
