@@ -28,8 +28,9 @@ type Locker struct {
 var _ gocron.Locker = (*Locker)(nil)
 
 // NewLocker returns a locker. A job stays locked for atLeast from the start of a
-// run, so that a scheduler whose clock is behind by less does not run it again:
-// more than the clocks differ, and less than the time between two runs. Schedulers
+// run, so that a late scheduler does not run it again. Choose less than the job's
+// period, and more than the sum of the clock skew, the locker's wait of 5 s for the
+// cluster, and the longest time in the queue of gocron.LimitModeWait. Schedulers
 // lock a job by its name: give each one with gocron.WithName. A gocron.DurationJob
 // also needs [Aligned].
 func NewLocker(locks *lock.Locks, atLeast time.Duration) *Locker {
