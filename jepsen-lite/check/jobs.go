@@ -25,6 +25,7 @@ type job struct {
 	start, end  *history.Event
 	until       time.Duration // it must have held its lock from start.T until then
 	previousEnd time.Duration // of the last job that its replica had finished at its start
+	worked      time.Duration // It has worked for at least this long, even if its last line was late.
 }
 
 // finishedJobs returns the jobs by their start. One without an end may have been aborted at any time.
@@ -87,23 +88,12 @@ func (j job) near(s history.Span, ttl time.Duration) bool {
 	return s.From <= j.end.T && j.start.T-s.To <= ttl/2
 }
 
-// medianLength returns how long a job usually works. Unlike the shortest length, it does not change
-// when a shutdown or an error ends a few jobs early.
-func medianLength(jobs []job) time.Duration {
-	var lengths []time.Duration
-	for _, j := range jobs {
-		lengths = append(lengths, j.end.T-j.start.Sent)
-	}
-	slices.Sort(lengths)
-	return lengths[(len(lengths)-1)/2]
-}
-
 // limitDisturbedJobs removes the time that a fault may have put between a job's work and its last line,
-// which can follow the release of the lock. It assumes that each job works as long as the run's median one.
-func limitDisturbedJobs(h *history.History, jobs []job, median time.Duration) {
+// which can follow the release of the lock.
+func limitDisturbedJobs(h *history.History, jobs []job) {
 	for _, s := range h.Faults {
 		for i, j := range jobs {
-			usualEnd := j.start.Sent + median
+			usualEnd := j.start.Sent + j.worked
 			switch {
 			case j.heldBy(s) && s.From+history.ShortestOverlap < usualEnd: // its lock lasts half a TTL without a renewal
 				jobs[i].until = min(j.until, s.To, j.start.Sent+h.Terms.TTL/2)
@@ -118,21 +108,22 @@ func limitDisturbedJobs(h *history.History, jobs []job, median time.Duration) {
 
 // overlappingJobs is K4. It reports the first long overlap, or else the longest of many short ones.
 func (f *Finding) overlappingJobs(h *history.History, lines []*history.Event) {
-	jobs := slices.DeleteFunc(finishedJobs(lines), func(j job) bool {
+	jobs := finishedJobs(lines)
+	estimateWork(h, jobs)
+	jobs = slices.DeleteFunc(jobs, func(j job) bool {
 		return slices.ContainsFunc(h.Faults, func(s history.Span) bool { return j.excusedBy(s, h.Terms) })
 	})
 	if len(jobs) < 2 {
 		f.unknown("fewer than two jobs printed their start and their end without being disturbed")
 		return
 	}
-	median := medianLength(jobs)
-	limitDisturbedJobs(h, jobs, median)
+	limitDisturbedJobs(h, jobs)
 	overlaps := provenOverlaps(h, jobs)
 	if overlaps == nil {
 		f.Reason = excusedOverlaps(h, finishedJobs(lines))
 		return
 	}
-	if explainedByLoad(h, jobs, median) {
+	if explainedByLoad(h, jobs) {
 		f.unknown("jobs seem to overlap, but the overloaded machine may have delayed the lines at their ends")
 		return
 	}
@@ -159,13 +150,13 @@ func (f *Finding) overlappingJobs(h *history.History, lines []*history.Event) {
 }
 
 // explainedByLoad reports whether the machine was overloaded, and late last lines could cause all overlaps. It shortens the jobs.
-func explainedByLoad(h *history.History, jobs []job, median time.Duration) bool {
+func explainedByLoad(h *history.History, jobs []job) bool {
 	if !slices.ContainsFunc(h.Events, func(e history.Event) bool { return e.Kind == history.Note && e.F == history.Overloaded }) {
 		return false
 	}
 	for i, j := range jobs {
 		if j.until == j.end.Sent {
-			jobs[i].until = min(j.until, max(j.start.Sent+median, j.until-delayUnderLoad))
+			jobs[i].until = min(j.until, max(j.start.Sent+j.worked, j.until-delayUnderLoad))
 		}
 	}
 	return provenOverlaps(h, jobs) == nil

@@ -39,8 +39,8 @@ func (l *workLog) turns(overlapping int, overlap time.Duration) {
 func (l *workLog) judge(terms history.Terms) check.Judgement {
 	terms.Arena, terms.TTL, terms.Available, terms.Tells = "fleet", 2*time.Second, time.Minute, []string{history.TellsWork}
 	l.Terms = &terms
-	l.Events = append(l.Events, history.Event{T: 30100 * ms, Kind: history.End})
 	slices.SortStableFunc(l.Events, func(a, b history.Event) int { return cmp.Compare(a.T, b.T) })
+	l.Events = append(l.Events, history.Event{T: max(30100*ms, l.Events[len(l.Events)-1].T), Kind: history.End})
 	return check.Judge(&l.History)
 }
 
@@ -55,8 +55,10 @@ func TestJobs(t *testing.T) {
 	// r1's job runs from 20 s to 24 s, and r2 starts one in the middle of it.
 	during := func(kind, target string, from, to time.Duration) func(*workLog) {
 		return func(l *workLog) {
-			l.job("r1", 100, 4100)
-			l.job("r2", 4100, 8100)
+			for i := range time.Duration(10) {
+				l.job("r1", 100+i, 4100)
+				l.job("r2", 4100+i, 8100)
+			}
 			l.job("r3", 9000, 9150) // One short job must change nothing.
 			l.job("r1", 20000, 24000)
 			l.job("r2", 22000, 26000)
@@ -135,7 +137,7 @@ func TestHeldJob(t *testing.T) {
 		"an ordinary pause":               {"r3", 20100, 300, "", "valid"},
 	} {
 		l := new(workLog)
-		for from := time.Duration(1000); from < 10000; from += 1000 {
+		for from := time.Duration(1000); from < 13000; from += 400 {
 			l.job("r3", from, from+c.usual)
 		}
 		l.job("r3", 15000, 15020) // One short job must change nothing.
