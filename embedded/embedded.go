@@ -73,6 +73,11 @@ func (c Config) resolve() (Config, error) {
 	if c.Voters == nil {
 		return c, nil
 	}
+	if c.inChaosTest() {
+		if err := c.takeChaosSettings(); err != nil {
+			return c, err
+		}
+	}
 	err := c.resolveVoters()
 	return c, err
 }
@@ -140,7 +145,13 @@ func newReplica(n member.Node, operator member.Operator, at member.Location, clu
 		releaseErr := h.Close(context.Background())
 		return errors.Join(releaseErr, n.Close())
 	}
-	return &Replica{node: n, operator: operator, cluster: cluster, holder: h, page: member.StatusPage(n, at, replica.Node), close: sync.OnceValue(closeAll)}, nil
+	r := &Replica{node: n, operator: operator, cluster: cluster, holder: h, page: member.StatusPage(n, at, replica.Node), close: sync.OnceValue(closeAll)}
+	if replica.inChaosTest() {
+		if err := r.joinChaosTest(replica); err != nil {
+			return nil, errors.Join(err, r.Close())
+		}
+	}
+	return r, nil
 }
 
 // Holder returns the holder of the replica's leases.

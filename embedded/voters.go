@@ -26,6 +26,9 @@ import (
 //
 // Without Advertise, Open fails on a host with several networks while no seed resolves, and
 // [Replica.Done] is closed if the host's address changes.
+//
+// Under 'jepsen-lite run --tenure', which sets JEPSEN_LITE_TENURE, the test replaces the node's ID,
+// addresses and directory, the seeds and the TTL. It also creates the cluster. TLS stays on.
 type Voters struct {
 	// Name distinguishes this cluster from others that may receive its addresses.
 	Name string

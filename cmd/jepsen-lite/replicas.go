@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"example.com/tenure/internal/procs"
@@ -34,6 +35,9 @@ type replicas struct {
 	ttl            time.Duration
 	tenure         bool // --tenure was given
 	tookSettings   bool // a replica has listened at an address that --tenure has set
+
+	control  string      // This is the placeholder of the address in [chaosenv.Control], or "".
+	hasAdmin atomic.Bool // The program has listened at TENURE_ADMIN.
 
 	// The templates of shell commands that replace signals, for replicas in containers.
 	killCommand, stopCommand, pauseCommand, resumeCommand string

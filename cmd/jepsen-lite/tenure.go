@@ -17,7 +17,8 @@ import (
 	"example.com/tenure/jepsen-lite/nemesis"
 )
 
-// This file implements --tenure, which configures a program through the variables of service.Parse.
+// This file implements --tenure, which configures a program through the variables that service.Parse
+// and package embedded read.
 
 // tenureSettings are the templates of those variables.
 var tenureSettings = []string{
@@ -37,17 +38,20 @@ var tenureSettings = []string{
 // These are the indexes of {addr2} and {addr3} in a replica's addresses.
 const nodePort, adminPort = 1, 2
 
-// adminTime is how long a program may take to call service.Start, unless --start-timeout is given.
+// maxPorts is the number of addresses that placeholders can name.
+const maxPorts = 9
+
+// adminTime is how long a program may take to call service.Start or embedded.Open, unless --start-timeout is given.
 const adminTime = 10 * time.Second
 
-const tenureAdvice = "--tenure needs a program that takes its options from service.Parse or uses package app. " +
+const tenureAdvice = "--tenure needs a program that takes its options from service.Parse, or uses package app, or package embedded with Voters. " +
 	"For another program, omit --tenure, and pass placeholders such as {addr} and {dir} to its own flags"
 
 // settings returns the templates of the variables that the start command gets.
 func (s *replicas) settings() []string {
 	all := []string{chaosenv.Replica + "={name}"}
 	if s.tenure {
-		return append(all, tenureSettings...)
+		return slices.Concat(all, tenureSettings, []string{chaosenv.Control + "=" + s.control})
 	}
 	return all
 }
@@ -61,8 +65,12 @@ func (s *replicas) inherited() []string {
 // setTenure supplies the default of --ready, and adds the creation of the cluster to --init.
 func (s *service) setTenure() {
 	c := &s.config
+	if c.Ports < maxPorts { // The user's commands may use any of the earlier addresses.
+		c.Ports++
+		s.control = fmt.Sprintf("{addr%d}", c.Ports)
+	}
 	if c.Ready == nil {
-		c.Ready = s.checkReady
+		c.Ready = s.checkTenureReady
 		s.ready = endpoint{method: http.MethodGet, url: "http://{addr3}/readyz"}
 	}
 	pending := c.Init // The command of --init must not run again after it has succeeded.
@@ -78,11 +86,31 @@ func (s *service) setTenure() {
 	}
 }
 
-// awaitAdmin ends the run unless the replica opens its admin port. service.Start opens that port before
-// it waits for the cluster.
+// isEmbedded reports whether package embedded listens at the replica's control address.
+func (s *service) isEmbedded(r jepsenlite.Replica) bool {
+	return s.control != "" && accepts(r.Listen[len(r.Listen)-1])
+}
+
+func (s *service) callEmbedded(ctx context.Context, r jepsenlite.Replica, method, path string) error {
+	_, _, err := s.call(ctx, endpoint{method: method, url: "http://" + s.control + path}, r, "", 0)
+	return err
+}
+
+// checkTenureReady asks package embedded only if the program has never opened an admin port, at which
+// it may wait for more than the cluster.
+func (s *service) checkTenureReady(ctx context.Context, r jepsenlite.Replica) error {
+	if s.hasAdmin.Load() || accepts(r.Listen[adminPort]) {
+		s.hasAdmin.Store(true)
+		return s.checkReady(ctx, r)
+	}
+	return s.callEmbedded(ctx, r, http.MethodGet, chaosenv.ReadyPath)
+}
+
+// awaitAdmin ends the run unless the replica opens its admin port or its control port. service.Start and
+// embedded.Open do that without waiting for the cluster.
 func (s *service) awaitAdmin(ctx context.Context, r jepsenlite.Replica) error {
 	began := time.Now()
-	for !accepts(r.Listen[adminPort]) {
+	for !accepts(r.Listen[adminPort]) && !s.isEmbedded(r) {
 		if !nemesis.Sleep(ctx, 50*time.Millisecond) {
 			return errors.New("it does not listen at TENURE_ADMIN")
 		}
@@ -101,6 +129,9 @@ func (s *service) awaitAdmin(ctx context.Context, r jepsenlite.Replica) error {
 func (s *service) createCluster(ctx context.Context, r jepsenlite.Replica) error {
 	if err := s.awaitAdmin(ctx, r); err != nil {
 		return err
+	}
+	if s.isEmbedded(r) {
+		return s.callEmbedded(ctx, r, http.MethodPut, chaosenv.ClusterPath)
 	}
 	client, err := httpapi.NewClient(r.Listen[nodePort])
 	if err != nil {

@@ -60,6 +60,11 @@ func report(ctx context.Context, locks *lock.Locks) error {
 		return err
 	}
 	fmt.Println("process", os.Getpid(), "locked with token", token)
-	time.Sleep(time.Second) // your work
-	return nil
+	defer fmt.Println("process", os.Getpid(), "done with token", token)
+	select {
+	case <-time.After(6 * time.Second): // This stands for your work.
+		return nil
+	case <-ctx.Done(): // The lock is lost, or the program is stopping.
+		return context.Cause(ctx)
+	}
 }

@@ -9,6 +9,14 @@ const (
 	Replica = "JEPSEN_LITE_REPLICA"
 	// Configured is the variable that is set if the TENURE_ variables come from the flag --tenure.
 	Configured = "JEPSEN_LITE_TENURE"
+	// Control is the variable with the address at which package embedded serves ReadyPath and ClusterPath.
+	// It differs from TENURE_ADMIN, at which the program itself may listen.
+	Control = "JEPSEN_LITE_CONTROL"
+
+	// ReadyPath responds to GET with status 200 if the replica is ready.
+	ReadyPath = "/readyz"
+	// ClusterPath creates the cluster on PUT, unless it exists.
+	ClusterPath = "/cluster"
 
 	// EpochHeader has the epoch of the lease under which a request ran.
 	EpochHeader = "Tenure-Epoch"
