@@ -226,7 +226,7 @@ func TestRunWhoseFaultsAllMissIsUnknown(t *testing.T) {
 	}{
 		{released{newPlatform()}, plan.Rollout, ungraceful},
 		{overrider{Fleet: newPlatform()}, plan.Rollout, ungraceful},
-		{newPlatform(), plan.Partition, "not tested: faults partition: no replica has dialed a relay"},
+		{newPlatform(), plan.Partition, "none took effect, which hides an owner that ignores a lost lock: no replica has dialed a relay"},
 	} {
 		config := toyConfig(t, c.fleet)
 		config.TTL, config.Duration, config.Faults = 100*time.Millisecond, time.Second, []string{c.fault}

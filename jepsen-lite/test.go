@@ -112,6 +112,9 @@ type Config struct {
 	// Done matches the line at the end of a job, and Work then matches the one at its start. The group of
 	// both is the job's ID. Jobs on different replicas must not overlap, and need print nothing in between.
 	Done *regexp.Regexp
+	// LateGrants adds a scenario that delays a grant and a renewal until another replica has the lock. A job
+	// must then not start. It needs Done and a lock server behind a relay, and it adds partitions to Faults.
+	LateGrants bool
 
 	// FaultCommand is a fault of your own, such as a restart of the lock server. The run calls it at least three
 	// times, with a likely owner. An error, or a call that takes longer than Start, makes the verdict unknown.
@@ -123,9 +126,10 @@ type Config struct {
 	// there, and delay or lose the responses. The name "cluster" means a lease server.
 	Relays map[string]string
 	// Servers are like Relays, but the run starts each one on its own ports and in an empty directory,
-	// and stops it at the end. The scenario "server-restart" kills and restarts them, unless Faults omits that kind.
+	// and stops it at the end. The scenarios "server-restart" and "server-outage" kill and restart them,
+	// unless Faults omits the kind "server-restart".
 	Servers map[string]Server
-	// NoServerRestart turns that scenario off, as for a server that is known to forget its locks.
+	// NoServerRestart turns both scenarios off, as for a server that is known to forget its locks.
 	NoServerRestart bool
 	// RelayHost is the IP address on which all relays listen, default 127.0.0.1. For
 	// replicas in containers, use this machine's address on their network. The relays
@@ -311,6 +315,8 @@ func (c *Config) validateWork() error {
 	switch {
 	case c.Work == nil && c.Done != nil:
 		return invalid("Done", c.Done, "used with --work or Config.Work, which matches the start of a job")
+	case c.LateGrants && (c.Done == nil || len(c.relayNames()) == 0 || c.Replicas < 2):
+		return invalid("LateGrants", true, "used with --done or Config.Done, with at least 2 replicas, and with a lock server behind --server or a relay")
 	case c.Work == nil:
 	case c.Model != ModelSet:
 		return invalid("Model", c.Model, "left out for a worker")
@@ -511,6 +517,9 @@ func (r *run) kinds() []string {
 	if r.cfg.PowerLoss && !slices.Contains(kinds, plan.KillHolder) && !slices.Contains(kinds, plan.Kill) {
 		kinds = append(slices.Clip(kinds), plan.KillHolder)
 	}
+	if r.cfg.LateGrants && !slices.Contains(kinds, plan.Partition) {
+		kinds = append(slices.Clip(kinds), plan.Partition)
+	}
 	return kinds
 }
 
@@ -581,7 +590,7 @@ func (r *run) draw(keys, kinds []string, owners, lists bool) *plan.Plan {
 		Replicas: r.cfg.Replicas, Keys: keys, TTL: r.cfg.TTL, Available: r.cfg.Available,
 		Can: kinds, Owners: owners, Lists: lists, Worker: r.cfg.Work != nil, Aimed: true, Relays: r.cfg.relayNames(),
 		Rollout: r.chosenFaults || r.cfg.Replace || r.cfg.Duration >= defaultDuration, Upgrade: r.cfg.Upgrade, Scale: r.cfg.Scale > 0,
-		PowerLoss: r.cfg.PowerLoss, Command: r.cfg.FaultCommand != nil,
+		PowerLoss: r.cfg.PowerLoss, Command: r.cfg.FaultCommand != nil, Jobs: r.cfg.Done != nil, LateGrants: r.cfg.LateGrants,
 	}})
 }
 

@@ -39,6 +39,9 @@ type server struct {
 // addServer parses the value of --server.
 func (s *service) addServer(text string) (err error) {
 	name, command, _ := strings.Cut(text, "=")
+	if presets[strings.TrimSpace(text)] != nil {
+		return fmt.Errorf("must start with a name: write --server db=%s, and let the replicas connect to {relay:db}", strings.TrimSpace(text))
+	}
 	var bin string
 	known := presets[strings.TrimSpace(command)]
 	if known != nil {

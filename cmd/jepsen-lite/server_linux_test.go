@@ -38,7 +38,7 @@ func serverProcesses(dir string) (pids procs.IDs) {
 func TestServerRestartsOnItsDataAndIsFreshInAReplay(t *testing.T) {
 	t.Parallel()
 	code, out, dir := runWorker(t, uniqueJobs, onceFlags("--faults", "server-restart", "--server", "db=printf x >>{dir}/starts; test-server {addr}")...)
-	if code != exitValid || !strings.Contains(out, "will take about 10s") || !strings.Contains(out, "s  scenario 2 of 3: server-restart\n") {
+	if code != exitValid || !strings.Contains(out, "will take about 15s") || !strings.Contains(out, "s  scenario 2 of 4: server-restart\n") {
 		t.Fatalf("exit code %d:\n%s", code, out)
 	}
 	again := filepath.Join(t.TempDir(), "it's $(a) replay")
@@ -47,7 +47,7 @@ func TestServerRestartsOnItsDataAndIsFreshInAReplay(t *testing.T) {
 	}
 	for _, dir := range []string{dir, again} {
 		starts, _ := os.ReadFile(filepath.Join(dir, "server-data", "db", "starts"))
-		if pids := serverProcesses(dir); len(starts) != 4 || len(pids) != 4 || len(pids.Running()) > 0 {
+		if pids := serverProcesses(dir); len(starts) != 5 || len(pids) != 5 || len(pids.Running()) > 0 {
 			t.Errorf("%s: %d starts with the processes %v, of which %v still run", dir, len(starts), pids, pids.Running())
 		}
 	}

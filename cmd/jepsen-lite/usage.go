@@ -23,12 +23,13 @@ usage:
   jepsen-lite version                   print the version
 
 flags of run with a COMMAND:
-  --tenure         COMMAND uses service.Parse or package app: set its addresses, directory, store and TTL,
-                   create its cluster, and wait until it is ready. It inherits no TENURE_ variable
+  --tenure         COMMAND uses service.Parse, package app, or package embedded with Voters: set its addresses, directory,
+                   store and TTL, create its cluster, and wait until it is ready. It inherits no TENURE_ variable
   --work PATTERN   test a worker without requests: a regular expression for the lines that it prints,
                    unbuffered and at least 4 times per TTL, while it works. A group names the key
   --done PATTERN   test jobs: the line at a job's end, while --work matches the one at its start. The group
                    of both is the job's ID. Jobs on different replicas must not overlap
+  --late-grants    with --done, also deliver a grant after it has expired. The job must then not start
   --model NAME     what a key is (default set):
                      set       a write adds {value}, and a read returns all values
                      register  a write stores {value}, and a read returns it
@@ -53,7 +54,7 @@ flags of run with a COMMAND:
                    {relay:NAME}. It has its own {port} or {addr}, {port2} and {dir}; repeatable
   --server NAME=postgres, NAME=redis, NAME=etcd   start that server from its installed programs.
                    PostgreSQL is at postgres://postgres@{relay:NAME}/postgres?sslmode=disable
-  --no-server-restart     omit the scenario that kills and restarts these servers
+  --no-server-restart     omit the scenarios that kill and restart these servers
   --relay NAME=HOST:PORT  a server that is already running, which replicas reach at {relay:NAME}; repeatable
   --relay-host IP  where relays listen, for replicas in containers (default 127.0.0.1)
   --init TEXT      shell command that creates the cluster; it runs for r1 until it succeeds.

@@ -14,6 +14,7 @@ func (s *service) declareWorkerFlags(flags *flag.FlagSet) workerFlags {
 	c := &s.config
 	patternVar(flags, &c.Work, "work")
 	patternVar(flags, &c.Done, "done")
+	flags.BoolVar(&c.LateGrants, "late-grants", false, "")
 	return workerFlags{}
 }
 

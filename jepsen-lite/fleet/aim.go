@@ -92,7 +92,7 @@ func (a *Arena) aim(ctx context.Context, p *plan.Plan) error {
 			began := time.Now()
 			err := m.run(ctx, name)
 			byChance := name == plan.PowerLoss || name == plan.Command || name == plan.ServerRestart
-			if plan.IsDeployment(name) || byChance {
+			if plan.IsDeployment(name) || byChance || name == plan.ServerOutage {
 				deploying += time.Since(began)
 			}
 			achieved[name] = achieved[name] || err == nil
@@ -123,6 +123,9 @@ func (a *Arena) aim(ctx context.Context, p *plan.Plan) error {
 		if achieved[name] && !missed {
 			m.rec.write(history.Event{Kind: history.Note, F: history.Achieved, Msg: name})
 		}
+	}
+	for _, step := range []string{plan.Waiters, lostGrant, plan.AcquireCrash, lateExtension, plan.LateGrant} {
+		m.noteStep(step)
 	}
 	m.noteHolds()
 	if took := time.Since(start) - deploying; planned > 0 && took > 2*planned && !stuck && m.traits.paced {

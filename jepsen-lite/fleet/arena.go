@@ -327,6 +327,7 @@ func (a *Arena) Carry(ctx context.Context, p *plan.Plan, out *history.Writer, te
 	direct := append(<-atStart, a.fleet.directLinks(a.fleet.replicas)...)
 	a.noteUncutLinks(direct)
 	a.noteMissedFaults(direct)
+	a.noteUnreadWrites()
 	switch {
 	case err != nil && !isConclusion(err):
 		return err
@@ -353,6 +354,7 @@ func (a *Arena) suits(p *plan.Plan) error {
 	if err := p.Validate(); err != nil {
 		return err
 	}
+	restarts := len(a.cfg.Servers) > 0 && slices.Contains(a.cfg.Kinds, plan.ServerRestart)
 	switch {
 	case p.Arena != plan.Fleet:
 		return invalid("arena", p.Arena, "%q", plan.Fleet)
@@ -364,8 +366,12 @@ func (a *Arena) suits(p *plan.Plan) error {
 		return invalid("aimed", plan.Scale, "used with --scale or Config.Scale")
 	case slices.Contains(p.Aimed, plan.Command) && a.cfg.FaultCommand == nil:
 		return invalid("aimed", plan.Command, "used with --fault-command or Config.FaultCommand")
-	case slices.Contains(p.Aimed, plan.ServerRestart) && (len(a.cfg.Servers) == 0 || !slices.Contains(a.cfg.Kinds, plan.ServerRestart)):
+	case slices.Contains(p.Aimed, plan.ServerRestart) && !restarts:
 		return invalid("aimed", plan.ServerRestart, "used with --server or Config.Servers, and not be turned off")
+	case slices.Contains(p.Aimed, plan.ServerOutage) && !restarts:
+		return invalid("aimed", plan.ServerOutage, "used with --server or Config.Servers, and not be turned off")
+	case a.cfg.Done == nil && (slices.Contains(p.Aimed, plan.Waiters) || slices.Contains(p.Aimed, plan.LateGrant)):
+		return invalid("aimed", plan.Waiters+" or "+plan.LateGrant, "used with --done or Config.Done")
 	case p.PowerLoss != a.cfg.PowerLoss:
 		return invalid("power_loss", p.PowerLoss, "that of the fleet, %t", a.cfg.PowerLoss)
 	case !slices.Equal(p.Names, a.cfg.Keys):

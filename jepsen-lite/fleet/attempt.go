@@ -129,8 +129,7 @@ func (t *attempt) crash(ctx context.Context) error {
 	writers := t.burst(ctx, t.others)
 	if t.may(plan.Reset) && !t.again {
 		t.noteEpochs()
-		responses := t.setTrap(links([]string{t.victim.Name}, names(t.others)))
-		responses.close()
+		responses := t.withhold(links([]string{t.victim.Name}, names(t.others)))
 		nemesis.Sleep(ctx, underWay)
 		if err := t.reset(ctx, slices.Concat(names(t.others), t.servers())); err != nil {
 			return err

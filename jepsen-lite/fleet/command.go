@@ -28,13 +28,28 @@ func (t *attempt) runCommand(ctx context.Context) error {
 }
 
 // betweenRenewals injects a fault at a random moment between two renewals, while clients use
-// every replica. A fault that fails ends the run, because it may have left a server down.
+// every replica.
 func (t *attempt) betweenRenewals(ctx context.Context, kind string, targets []string, inject func() error) error {
-	t.contest(ctx)
-	t.stream(ctx, t.workload.write, t.busyKeys(), []Replica{t.victim}, t.ttl/40)
+	t.useAll(ctx)
 	if !nemesis.Sleep(ctx, burstTime+time.Duration(t.aimer.rng.Int64N(int64(t.ttl/2)))) {
 		return ctx.Err()
 	}
+	if err := t.injectOrConclude(ctx, kind, targets, inject); err != nil {
+		return err
+	}
+	nemesis.Sleep(ctx, t.ttl) // until the leases from before the fault have expired
+	return nil
+}
+
+// useAll keeps sending requests to every replica.
+func (t *attempt) useAll(ctx context.Context) {
+	t.contest(ctx)
+	t.stream(ctx, t.workload.write, t.busyKeys(), []Replica{t.victim}, t.ttl/40)
+}
+
+// injectOrConclude records a fault for as long as inject runs. A fault that fails ends the run, because
+// it may have left a server down.
+func (t *attempt) injectOrConclude(ctx context.Context, kind string, targets []string, inject func() error) error {
 	id := t.record(kind, targets)
 	done := t.fleet.waiting("the fault "+kind, t.cfg.Start)
 	err := inject()
@@ -43,6 +58,5 @@ func (t *attempt) betweenRenewals(ctx context.Context, kind string, targets []st
 	if err != nil && ctx.Err() == nil {
 		return t.fleet.conclude(history.Event{Kind: history.Note, F: history.Inconclusive, Msg: err.Error()})
 	}
-	nemesis.Sleep(ctx, t.ttl) // until the leases from before the fault have expired
 	return nil
 }

@@ -1,6 +1,7 @@
 package fleet
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"sync"
@@ -148,7 +149,10 @@ func (a *Arena) noteMissedFaults(direct []string) {
 		})
 	}
 	hit, anonymous := false, 0
+	wanted := a.off[plan.Partition] != "" && len(a.fleet.replicas) > 1 // The run should have had a partition.
+	cut := false
 	for _, f := range a.fleet.faults.all {
+		wanted = wanted || f.F == plan.Partition
 		if f.bypassed {
 			anonymous++
 		}
@@ -156,7 +160,12 @@ func (a *Arena) noteMissedFaults(direct []string) {
 			a.rec.write(history.Event{Kind: history.Note, F: history.Bypassed, ID: f.ID})
 		} else if !f.idle && f.Msg != trialFault && slices.Contains(a.kinds, f.F) {
 			hit = true
+			cut = cut || f.F == plan.Partition
 		}
+	}
+	if wanted && !cut {
+		why := cmp.Or(a.off[plan.Partition], "the messages bypassed the relays. Let each replica advertise {advertise} (in Go, Replica.Advertise)")
+		a.rec.untested("partitions: none took effect, which hides an owner that ignores a lost lock: %s. For a program on Tenure, use --tenure", why)
 	}
 	if anonymous > 0 {
 		a.rec.untested("%d network faults, which do not count: %s", anonymous, unidentified)

@@ -33,11 +33,12 @@ type hold struct {
 	// err says why nothing is held. It matches [errors.ErrUnsupported] if the way does not
 	// apply, because the machine does not permit it or the service makes no such writes.
 	err     error
-	certain bool     // what is held is known to be a write
-	at      []string // the servers that it goes to
-	conns   []string // the relayed connections that hold it
-	keys    []string // of the writes that a relay has recognized
-	files   listing  // the unfinished files at which the way has paused the victim
+	certain bool        // what is held is known to be a write
+	at      []string    // the servers that it goes to
+	conns   []string    // the relayed connections that hold it
+	keys    []string    // of the writes that a relay has recognized
+	values  history.Set // In the scenario overlap, these are the values in the held messages.
+	files   listing     // the unfinished files at which the way has paused the victim
 	release nemesis.Heal
 	// ruledOut is set if many writes have succeeded under ptrace. That way then does not apply,
 	// and an earlier failure of it was only a slow moment.
@@ -197,8 +198,10 @@ func (t *attempt) holdInRelay(ctx context.Context, w way, forwarders []Replica) 
 		return h, err
 	}
 	var tr *trap
+	values := func() history.Set { return nil }
 	switch t.scenario {
 	case plan.Overlap: // which needs a held write for as many keys as possible
+		values = t.collectValues(requests)
 		tr = t.trapWrites(requests)
 	case plan.Crash:
 		writers.awaitSteady(ctx, t.ttl) // after its reset, the owner may first have to reconnect and reopen the keys
@@ -229,6 +232,7 @@ func (t *attempt) holdInRelay(ctx context.Context, w way, forwarders []Replica) 
 	nemesis.Sleep(ctx, underWay)
 	h.conns, h.keys = tr.caught()
 	h.certain = len(h.keys) > 0
+	h.values = values()
 	if t.scenario == plan.Crash && t.aimer.holds.readable && !h.certain {
 		h.err = fmt.Errorf("the owner sent no write to %s", strings.Join(h.at, " or "))
 		return h, h.release(ctx)

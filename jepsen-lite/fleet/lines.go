@@ -42,6 +42,8 @@ type follower struct {
 	begun    map[string]bool // the first jobs, by replica and ID
 	ends     int             // of these jobs
 	gaps     []time.Duration // between a key's batches, since the last measurement began
+	running  bool            // The job that started last has not ended.
+	length   time.Duration   // This is the length of the last job that ended before another one started.
 }
 
 // A tail is the position in one log.
@@ -161,8 +163,13 @@ func (f *follower) note(e history.Event) {
 		if f.begun[e.Node+" "+e.Req] {
 			f.ends++
 		}
+		if p := f.byKey[e.Key]; p != nil && p.last.Node == e.Node && p.last.Req == e.Req {
+			f.running = false
+			f.length = e.T - p.last.T
+		}
 		return
 	}
+	f.running = true
 	if f.done != nil && f.ends < history.SteadyLines {
 		f.begun[e.Node+" "+e.Req] = true
 	}
@@ -218,6 +225,27 @@ func (f *follower) hasFinishedJobs() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.ends >= history.SteadyLines
+}
+
+// lastStart returns the first line of the latest job.
+func (f *follower) lastStart() history.Event {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.byKey[soleKey].last
+}
+
+// isRunning reports whether a job is the latest one, and has not ended.
+func (f *follower) isRunning(start history.Event) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.running && f.byKey[soleKey].last.T == start.T
+}
+
+// lastLength returns how long a recent job took.
+func (f *follower) lastLength() time.Duration {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.length
 }
 
 // keysWhere returns the keys whose progress meets a condition, in order.

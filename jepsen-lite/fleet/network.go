@@ -147,8 +147,7 @@ func (t *attempt) lostResponse(ctx context.Context) error {
 		return err
 	}
 	writers.stop()
-	id := t.record(plan.Partition, links(t.servers(), []string{t.victim.Name}))
-	t.healOnce(id, func(context.Context) error { return nil }) // the trap has its own heal
+	t.noteUntilHealed(plan.Partition, links(t.servers(), []string{t.victim.Name}))
 	t.contest(ctx)
 	nemesis.Sleep(ctx, t.ttl*5/4)
 	// The late responses may make the victim believe that its lease has just been renewed.
@@ -168,7 +167,7 @@ func (t *attempt) holdResponses(ctx context.Context, atValue bool) (*stream, err
 		t.trapAfterWrite(links(self, servers), links(servers, self)).closeWithin(ctx, t.recognitionTime())
 	} else {
 		nemesis.Sleep(ctx, time.Duration(t.aimer.rng.Int64N(int64(4*stepDelay))))
-		t.setTrap(links(servers, self)).close()
+		t.withhold(links(servers, self))
 	}
 	return writers, nil
 }

@@ -94,6 +94,15 @@ func (a *Arena) noteUntested(p *plan.Plan) {
 	if len(a.cfg.Servers) > 0 && !slices.Contains(p.Aimed, plan.ServerRestart) {
 		a.rec.untested("scenario %s, which shows a server that forgets its locks: it is turned off, or not in the plan", plan.ServerRestart)
 	}
+	if len(a.cfg.Servers) > 0 && !slices.Contains(p.Aimed, plan.ServerOutage) {
+		a.rec.untested("scenario %s, which shows how a replica handles a series of errors: it is turned off, or not in the plan", plan.ServerOutage)
+	}
+	if len(a.cfg.Relays) > 0 && !slices.Contains(p.Aimed, plan.AcquireCrash) {
+		a.rec.untested("scenario %s: it needs two replicas, the faults partition and kill, and a run of 30s", plan.AcquireCrash)
+	}
+	if a.cfg.Done != nil && len(a.cfg.Relays) > 0 && !slices.Contains(p.Aimed, plan.Waiters) {
+		a.rec.untested("scenario %s: it needs two replicas, the fault partition, and a run of 30s", plan.Waiters)
+	}
 	delete(missing, "")
 	for _, why := range slices.Sorted(maps.Keys(missing)) {
 		a.rec.untested("faults %s: %s", strings.Join(missing[why], ", "), why)

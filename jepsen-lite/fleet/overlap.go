@@ -5,7 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
+	"strconv"
 	"sync"
 	"time"
 
@@ -25,6 +27,7 @@ func (t *attempt) overlap(ctx context.Context) error {
 	}
 	first := t.firstToOpen(owned)
 	owned[0], owned[first] = owned[first], owned[0]
+	pending := t.pendingValues()
 	var toStore []string
 	if t.held.way != inProcess && t.held.err == nil {
 		toStore = links(names(t.others), t.held.at)
@@ -50,12 +53,29 @@ func (t *attempt) overlap(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if t.missedOverlap(owned) == nil {
+		t.rec.expect(pending)
+	}
 	err = t.wake(ctx, resume)
 	t.aimer.steps.add(plan.Overlap, t.missedOverlap(owned))
 	// The old owner may not acknowledge its write. Then only a read before the successor's write shows it.
 	steps.release()
 	persistAll(ctx, t.workload.read, owned, append([]Replica{t.victim}, t.others...), t.ttl/2, t.ttl/4)
 	return err
+}
+
+// pendingValues returns the values of the held writes. A held message can also have the values of earlier writes.
+func (t *attempt) pendingValues() []uint64 {
+	return slices.DeleteFunc(t.held.values.Without(nil, math.MaxInt), func(value uint64) bool {
+		return t.workload.keyIn(strconv.AppendUint(nil, value, 10)) == ""
+	})
+}
+
+// noteUnreadWrites records that the scenario has tested nothing if none of its held writes has reached the store's data.
+func (a *Arena) noteUnreadWrites() {
+	if a.rec.expectedInVain() {
+		a.rec.untested("%s: no held write appeared in a read. The store refused them, or aborted their transactions, as it does with sqlfence", stepSubjects[plan.Overlap])
+	}
 }
 
 // firstToOpen returns the index of the key that shows when the takeover is possible. That key is open

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"example.com/tenure/jepsen-lite/history"
 	"example.com/tenure/jepsen-lite/plan"
 )
 
@@ -45,5 +46,25 @@ func TestVictimWithFewKeysHidesNoEarlierMiss(t *testing.T) {
 	}
 	if got := steps[plan.Overlap]; !got.missed() || got.err != late {
 		t.Errorf("got %+v, want the first miss", got)
+	}
+}
+
+func TestOverlapIsUntestedUnlessAHeldWriteIsRead(t *testing.T) {
+	for _, landed := range []bool{false, true} {
+		a, q := testArena(Config{}, r1)
+		try := testAttempt(a, plan.Overlap, time.Hour, 0, "k1")
+		old, held := q.values.next("k1"), q.values.next("k1")
+		q.values.track("k1", held)
+		try.held.values = history.SetOf(old, held) // The message rewrites the whole list.
+		a.rec.expect(try.pendingValues())
+		read := history.Event{Kind: history.OK, F: history.List, Key: "k1", Values: history.SetOf(old)}
+		if landed {
+			read.Values.Add(held)
+		}
+		a.rec.write(read)
+		a.noteUnreadWrites()
+		if last := a.rec.early[len(a.rec.early)-1]; (last.F == history.Untested) == landed {
+			t.Errorf("the write has landed: %t, and the last event is %+v", landed, last)
+		}
 	}
 }

@@ -118,7 +118,7 @@ func describePort(r Replica, port string) string {
 
 // noteUncutLinks records the links between replicas that network faults could not reach.
 func (a *Arena) noteUncutLinks(direct []string) {
-	const fix = "give them {members} and {advertise} (in Go, Peer.Advertise)"
+	const fix = "use --tenure, or give them {members} and {advertise} (in Go, Peer.Advertise)"
 	switch {
 	case len(direct) > 0:
 		slices.Sort(direct)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -29,6 +30,9 @@ type recorder struct {
 	owners map[string]string // by key: the likely owner at that epoch
 	stalls time.Duration     // the sum of those recorded
 	newest string            // the owner that the newest answer under a key's newest epoch told
+
+	expected []uint64 // See [recorder.expect].
+	appeared bool     // A read has returned one of those values.
 }
 
 func newRecorder() *recorder {
@@ -68,6 +72,9 @@ func (r *recorder) write(e history.Event) {
 	if e.Kind == history.OK && e.F == history.Put && r.reigns[e.Key] == 0 {
 		r.owners[e.Key] = cmp.Or(e.Owner, e.Node)
 	}
+	if e.Kind == history.OK && slices.ContainsFunc(r.expected, e.Values.Has) {
+		r.appeared = true
+	}
 	if e.Kind == history.Work {
 		r.newest = e.Node
 	}
@@ -76,6 +83,20 @@ func (r *recorder) write(e history.Event) {
 		return
 	}
 	r.err = errors.Join(r.err, r.out.Write(e))
+}
+
+// expect watches the following reads for some values.
+func (r *recorder) expect(values []uint64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.expected = append(r.expected, values...)
+}
+
+// expectedInVain reports whether values were expected, and no read has returned any of them.
+func (r *recorder) expectedInVain() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return len(r.expected) > 0 && !r.appeared
 }
 
 // open writes the first line and all that has happened so far.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"example.com/tenure/internal/freeport"
+	"example.com/tenure/jepsen-lite/nemesis"
 	"example.com/tenure/jepsen-lite/plan"
 )
 
@@ -65,17 +66,43 @@ func (s *supervisor) startServer(ctx context.Context, r Replica) error {
 // the owner still trusts a lock that the server may have forgotten.
 func (t *attempt) restartServers(ctx context.Context) error {
 	for _, r := range t.fleet.servers {
-		err := t.betweenRenewals(ctx, plan.ServerRestart, []string{r.Name}, func() error {
-			t.cfg.Servers[r.Name].Stop(0)
-			if err := t.fleet.startServer(ctx, r); err != nil {
-				return fmt.Errorf("after a kill, %w. Make its command work on an existing {dir}, or pass --no-server-restart", err)
-			}
-			return nil
-		})
+		err := t.betweenRenewals(ctx, plan.ServerRestart, []string{r.Name}, func() error { return t.fleet.interruptServers(ctx, 0, r) })
 		if err != nil {
 			return err
 		}
 		t.stopStreams()
+	}
+	return nil
+}
+
+// stopServers keeps each server down for 1.5 TTLs, from the moment at which await returns. More than
+// two servers stop together, because they may form a quorum that hides the outage of one.
+func (t *attempt) stopServers(ctx context.Context, await func()) error {
+	together := 1
+	if len(t.fleet.servers) > 2 {
+		together = len(t.fleet.servers)
+	}
+	t.useAll(ctx)
+	for servers := range slices.Chunk(t.fleet.servers, together) {
+		await()
+		err := t.injectOrConclude(ctx, plan.ServerRestart, names(servers), func() error { return t.fleet.interruptServers(ctx, t.ttl*3/2, servers...) })
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// interruptServers kills servers, and starts them again after a delay.
+func (s *supervisor) interruptServers(ctx context.Context, delay time.Duration, servers ...Replica) error {
+	for _, r := range servers {
+		s.cfg.Servers[r.Name].Stop(0)
+	}
+	nemesis.Sleep(ctx, delay)
+	for _, r := range servers {
+		if err := s.startServer(ctx, r); err != nil {
+			return fmt.Errorf("after a kill, %w. Make its command work on an existing {dir}, or pass --no-server-restart", err)
+		}
 	}
 	return nil
 }

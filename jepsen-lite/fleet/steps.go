@@ -14,10 +14,19 @@ import (
 // stepTries limits how often a scenario runs because it has missed its step.
 const stepTries = 3
 
+// These name the second steps of [plan.Waiters] and [plan.LateGrant].
+const lostGrant, lateExtension = "lost-grant", "late-extension"
+
 // stepSubjects says what a scenario tests with its step.
 var stepSubjects = map[string]string{
 	plan.Overlap: "a new owner that reads the data before it locks out the old one",
 	plan.Crash:   "a write without the epoch check that only adds data, such as an INSERT",
+
+	plan.Waiters:      "a waiter that takes the lock after its session has expired",
+	lostGrant:         "a failed acquire that blocks the lock",
+	plan.AcquireCrash: "a kill between two steps of an acquire",
+	plan.LateGrant:    "a job that starts on an expired grant",
+	lateExtension:     "a job that starts on an expired renewal",
 }
 
 // A stepLog has the outcome of each scenario's step.

@@ -29,13 +29,18 @@ func (t *attempt) newTrap() *trap {
 	closed, released := make(chan struct{}), make(chan struct{})
 	tr := &trap{closed: closed, released: released, close: sync.OnceFunc(func() { close(closed) })}
 	tr.release = sync.OnceFunc(func() {
-		for _, stop := range tr.stops {
-			stop()
-		}
+		tr.open()
 		close(released)
 	})
 	t.heals = append(t.heals, func(context.Context) error { tr.release(); return nil })
 	return tr
+}
+
+// open lets further messages pass. Those that the trap already holds wait for its release.
+func (tr *trap) open() {
+	for _, stop := range tr.stops {
+		stop()
+	}
 }
 
 // watch calls see for each message on the links, until the trap is released.
@@ -168,6 +173,11 @@ func (tr *trap) caught() (conns, keys []string) {
 		return slices.Clone(tr.writes), slices.Clone(tr.keys)
 	}
 	return slices.Clone(tr.held), nil
+}
+
+func (tr *trap) holdsAny() bool {
+	conns, _ := tr.caught()
+	return len(conns) > 0
 }
 
 func (tr *trap) holdsWrite() bool {

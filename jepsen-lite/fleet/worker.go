@@ -33,6 +33,8 @@ type worker struct {
 
 	steady []string      // the keys that were worked on regularly before the first fault
 	period time.Duration // between two lines of a key
+
+	resumed time.Time // This is when awaitResumed last succeeded.
 }
 
 func newWorker(fleet *supervisor) workload {
@@ -67,7 +69,7 @@ func (w *worker) describe(terms *history.Terms) {
 	case len(w.steady) == 0: // the run has ended, and tests nothing
 	case terms.Done:
 		w.rec.untested("jobs that never run or never end, jobs shorter than %v, and rare overlaps shorter than %v", 3*pollTime, history.ShortestOverlap)
-		w.rec.untested("overlaps after a pause or a delayed grant of the lock: no lock prevents them, so the job's writes need a fencing token")
+		w.rec.untested("overlaps after a pause or a delayed grant of the lock: the job's writes need a fencing token. Only --late-grants tests that a job refuses an expired grant")
 		w.rec.untested("a job that releases another replica's lock: it shows only if the TTL is at least 1s and most jobs last over %v", history.ShortestOverlap+5*pollTime)
 	case terms.Once:
 		w.rec.untested("jobs that never run, and different jobs that run at the same time: --once looks only for repeated IDs, so it passes jobs without any lock. If a job prints a line at its end, match that with --done")
@@ -101,6 +103,16 @@ func (w *worker) play(ctx context.Context, t *attempt) error {
 		return w.pauseInTurn(ctx, t)
 	case plan.Overlap:
 		return w.pauseStandbys(ctx, t)
+	case plan.Waiters:
+		return w.disturbWaiters(ctx, t)
+	case plan.LateGrant:
+		return w.delayGrants(ctx, t)
+	case plan.ServerOutage:
+		return t.stopServers(ctx, func() {
+			if w.done != nil { // An outage between a grant and the first line would make a correct job start late.
+				w.runningJob(ctx, t, 0)
+			}
+		})
 	}
 	return scripts[t.scenario](t, ctx)
 }
@@ -193,6 +205,9 @@ func (w *worker) stalled(_ context.Context, t *attempt) []string {
 }
 
 func (w *worker) awaitServed(ctx context.Context, m *aimer, _ []string, _ Replica) error {
+	if w.done != nil && time.Since(w.resumed) < pollTime { // The previous scenario has just seen a job start.
+		return nil
+	}
 	return w.awaitResumed(ctx, m.limit)
 }
 
@@ -223,9 +238,7 @@ func (w *worker) awaitLines(ctx context.Context, keys []string, from []Replica, 
 func (w *worker) nextJob(ctx context.Context, from []Replica, limit time.Duration) (start history.Event, found bool) {
 	since := w.rec.now()
 	found = until(ctx, limit, func() bool {
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		start = w.byKey[soleKey].last
+		start = w.lastStart()
 		return start.T >= since && slices.Contains(names(from), start.Node)
 	})
 	return start, found
@@ -242,6 +255,7 @@ func (w *worker) awaitResumed(ctx context.Context, limit time.Duration) error {
 	defer w.fleet.waiting("the work to resume", limit)()
 	silent := w.awaitLines(ctx, w.steady, w.fleet.replicas, limit*5/4)
 	if len(silent) == 0 || ctx.Err() != nil {
+		w.resumed = time.Now()
 		return nil
 	}
 	return w.giveUp("no replica resumed %s within %v", silent[0], limit)

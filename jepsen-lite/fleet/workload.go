@@ -86,6 +86,8 @@ var scripts = map[string]func(*attempt, context.Context) error{
 	plan.LostSession:   (*attempt).lostSession,
 	plan.Command:       (*attempt).runCommand,
 	plan.ServerRestart: (*attempt).restartServers,
+	plan.AcquireCrash:  (*attempt).killInAcquire,
+	plan.ServerOutage:  func(t *attempt, ctx context.Context) error { return t.stopServers(ctx, func() {}) },
 }
 
 // noTraffic is the traffic of a workload that gets no requests. It has no keys to send them for.

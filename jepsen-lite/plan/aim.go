@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+	"strings"
 	"time"
 
 	"example.com/tenure/jepsen-lite/check"
@@ -52,6 +53,18 @@ const Command = "command"
 // the kind of that fault, which is never injected at a random moment.
 const ServerRestart = "server-restart"
 
+// These scenarios of [Plan.Aimed] disturb the replicas that ask a server for a lock.
+const (
+	// Waiters lets the sessions of the replicas that wait for a job expire, and then loses the response that grants the lock.
+	Waiters = "waiters"
+	// AcquireCrash kills the owner, and then each standby between two steps of its acquire.
+	AcquireCrash = "acquire-crash"
+	// ServerOutage is like [ServerRestart], but the server stays down for 1.5 TTLs.
+	ServerOutage = "server-outage"
+	// LateGrant delivers a renewal and a grant after another replica has started a job.
+	LateGrant = "late-grant"
+)
+
 // fullRun is the duration from which a plan has every scenario, whatever the TTL is. It is the default of a run.
 const fullRun = 30 * time.Second
 
@@ -76,7 +89,7 @@ const maxAimed = 10_000
 // A scenario describes an entry of [Plan.Aimed].
 type scenario struct {
 	name string
-	kind string        // the fault that it needs, or "" if the user must ask for it
+	kind string        // the fault that it needs, or "" if plans do not use it to fill their time
 	ttls time.Duration // about how many TTLs it waits
 	// optional is set if a correct service may have no takeover, because its
 	// renewals need not pass through a relay.
@@ -99,6 +112,10 @@ var scenarios = []scenario{
 	{name: PowerLoss, ttls: 2, optional: true},
 	{name: Command, ttls: 1, optional: true},
 	{name: ServerRestart, ttls: 1, optional: true},
+	{name: ServerOutage, ttls: 2, optional: true},
+	{name: Waiters, ttls: 4, optional: true},
+	{name: AcquireCrash, ttls: 3, optional: true},
+	{name: LateGrant, ttls: 4, optional: true},
 }
 
 func scenarioOf(name string) (scenario, bool) {
@@ -127,6 +144,7 @@ func (d *drawing) aim() {
 	}
 	if slices.Contains(d.service.Can, ServerRestart) {
 		commands = append(commands, slices.Repeat([]string{ServerRestart}, commandRounds)...)
+		commands = append(commands, ServerOutage)
 	}
 	if len(commands) > 0 && len(possible) == 0 { // the first then fills the plan's duration
 		command, _ := scenarioOf(commands[0])
@@ -144,6 +162,7 @@ func (d *drawing) aim() {
 		p.Aimed = append(p.Aimed, s.name)
 		used += s.takes(p.TTL)
 	}
+	p.Aimed = slices.Insert(p.Aimed, max(0, len(p.Aimed)-1), d.acquireScenarios(total)...) // A run may add a late write after a final rollout.
 	p.Aimed = slices.Concat(power, p.Aimed, commands, power)
 	if d.service.Upgrade {
 		p.Aimed = upgradeAround(p.Aimed, p.Replicas)
@@ -154,6 +173,24 @@ func (d *drawing) aim() {
 		p.Aimed = append(p.Aimed, Scale)
 	}
 	p.Safety = Duration(max(total-p.AimedTime(), total/4, time.Second))
+}
+
+// acquireScenarios returns the scenarios that hold an acquire in a relay. A plan has each of them once.
+func (d *drawing) acquireScenarios(total time.Duration) (names []string) {
+	s := d.service
+	if len(s.Relays) == 0 || !slices.Contains(s.Can, Partition) {
+		return nil
+	}
+	if total >= fullRun && s.Jobs {
+		names = append(names, Waiters)
+	}
+	if s.LateGrants {
+		names = append(names, LateGrant)
+	}
+	if total >= fullRun && slices.Contains(s.Can, KillHolder) {
+		names = append(names, AcquireCrash)
+	}
+	return names
 }
 
 // upgradeAround runs the scenarios while one replica is upgraded, and the two that move keys most
@@ -199,6 +236,16 @@ var (
 	reservedFor = regexp.MustCompile(`^([nr][0-9]+|` + Owner + `|` + Leader + `)$`)
 )
 
+// scenarioNames lists the scenarios for an error message.
+func scenarioNames() string {
+	var names []string
+	for _, s := range scenarios {
+		names = append(names, s.name)
+	}
+	last := len(names) - 1
+	return strings.Join(names[:last], ", ") + " or " + names[last]
+}
+
 // validateAimed checks the fields that were added in aimedVersion.
 func (p *Plan) validateAimed() error {
 	switch {
@@ -212,13 +259,14 @@ func (p *Plan) validateAimed() error {
 		return invalid("aimed", fmt.Sprintf("with %d entries", len(p.Aimed)), "at most %d", maxAimed)
 	case slices.Contains(p.Aimed, PowerLoss) && !p.PowerLoss:
 		return invalid("power_loss", false, "true in a plan with the scenario %s", PowerLoss)
-	case p.Replicas < 2 && slices.ContainsFunc(p.Aimed, func(name string) bool { return name != PowerLoss && name != Command && name != ServerRestart }):
+	case p.Replicas < 2 && slices.ContainsFunc(p.Aimed, func(name string) bool {
+		return !slices.Contains([]string{PowerLoss, Command, ServerRestart, ServerOutage}, name)
+	}):
 		return invalid("replicas", p.Replicas, "at least 2 in a plan with aimed")
 	}
 	for i, name := range p.Aimed {
 		if _, known := scenarioOf(name); !known {
-			return invalid(fmt.Sprintf("aimed[%d]", i), name, "%s, %s, %s, %s, %s, %s, %s, %s, %s, %s, %s, %s or %s",
-				LateWrite, Overlap, Crash, LateRenewal, LostResponse, LostSession, Rollout, Upgrade, Rollback, Scale, PowerLoss, Command, ServerRestart)
+			return invalid(fmt.Sprintf("aimed[%d]", i), name, "%s", scenarioNames())
 		}
 	}
 	for _, name := range p.Relays {
@@ -236,6 +284,9 @@ func (p *Plan) Needs() []string {
 		if s.kind != "" && slices.Contains(p.Aimed, s.name) && !slices.Contains(needs, s.kind) {
 			needs = append(needs, s.kind)
 		}
+	}
+	if slices.Contains(p.Aimed, AcquireCrash) && !slices.Contains(needs, KillHolder) {
+		needs = append(needs, KillHolder)
 	}
 	return needs
 }

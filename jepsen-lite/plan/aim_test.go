@@ -26,7 +26,8 @@ func TestEveryAimedPlanStartsWithALateWrite(t *testing.T) {
 		if len(p.Aimed) == 0 || p.Aimed[0] != plan.LateWrite || p.Coverage[check.AimedTakeovers] == 0 || p.Coverage[check.AcknowledgedPercent] == 0 {
 			t.Fatalf("seed %d: aimed %q, coverage %v", seed, p.Aimed, p.Coverage)
 		}
-		if took := p.AimedTime() + time.Duration(p.Safety); took < duration || took > max(duration+2*ttl+2*time.Second, 8*ttl+6*time.Second+duration/4) {
+		acquireCrash := 3*ttl + time.Second
+		if took := p.AimedTime() + time.Duration(p.Safety); took < duration || took > acquireCrash+max(duration+2*ttl+2*time.Second, 8*ttl+6*time.Second+duration/4) {
 			t.Errorf("seed %d: takes %v of %v", seed, took, duration)
 		}
 		text, err := json.Marshal(p)
@@ -49,13 +50,36 @@ func TestDefaultRunHasEveryScenarioAtAnyTTL(t *testing.T) {
 	all := append(plan.KindsOf(plan.Fleet), plan.Rollout, plan.ServerRestart)
 	for _, ttl := range []time.Duration{100 * time.Millisecond, 2 * time.Second, 5 * time.Second, 10 * time.Second, 5 * time.Minute} {
 		p := aimed(1, ttl, 30*time.Second, all...)
-		for _, name := range []string{plan.LateWrite, plan.Overlap, plan.Crash, plan.LateRenewal, plan.LostResponse, plan.LostSession, plan.Rollout, plan.ServerRestart} {
+		for _, name := range []string{plan.LateWrite, plan.Overlap, plan.Crash, plan.LateRenewal, plan.LostResponse, plan.LostSession, plan.Rollout, plan.ServerRestart, plan.ServerOutage, plan.AcquireCrash} {
 			if !slices.Contains(p.Aimed, name) {
 				t.Errorf("TTL %v: %q lacks %s", ttl, p.Aimed, name)
 			}
 		}
-		if err := p.Validate(); err != nil || p.Version != 8 {
+		if err := p.Validate(); err != nil || p.Version != 9 {
 			t.Errorf("TTL %v: version %d, error %v", ttl, p.Version, err)
+		}
+	}
+}
+
+func TestPlansThatDisturbAnAcquire(t *testing.T) {
+	all, relays := append(plan.KindsOf(plan.Fleet), plan.Rollout), []string{"db"}
+	for _, c := range []struct {
+		service  plan.Service
+		duration time.Duration
+		want     string // These are the last scenarios.
+	}{
+		{plan.Service{Can: all, Relays: relays}, 30 * time.Second, "lost-session acquire-crash rollout"},
+		{plan.Service{Can: all, Relays: relays, Jobs: true}, 30 * time.Second, "lost-session waiters acquire-crash rollout"},
+		{plan.Service{Can: all, Jobs: true}, 30 * time.Second, "crash late-renewal rollout late-write"},
+		{plan.Service{Can: all, Relays: relays, Jobs: true}, 10 * time.Second, "late-write overlap"},
+		{plan.Service{Can: all, Relays: relays, Jobs: true, LateGrants: true}, 10 * time.Second, "late-write late-grant overlap"},
+		{plan.Service{Can: []string{plan.ServerRestart}, Relays: relays, Jobs: true}, 30 * time.Second, "server-restart server-outage"},
+	} {
+		s := c.service
+		s.Replicas, s.Keys, s.TTL, s.Available, s.Aimed = 3, []string{"k"}, 2*time.Second, time.Minute, true
+		p := plan.Draw(1, plan.Options{Safety: c.duration, Service: &s})
+		if got := strings.Join(p.Aimed, " "); !strings.HasSuffix(got, c.want) || p.Validate() != nil {
+			t.Errorf("%+v: got %q, %v", c, got, p.Validate())
 		}
 	}
 }
@@ -113,7 +137,8 @@ func TestEditedPlansGetUsefulErrors(t *testing.T) {
 		{`["store"]`, `["r2"]`, `invalid relays "r2"`},
 		{"r1>store", "r1>cache", "invalid faults[0].targets"},
 		{`"version": 2`, `"version": 1`, "invalid version 1: must be 2"},
-		{`"version": 2`, `"version": 9`, "invalid version 9: must be from 1 to 8"},
+		{`"version": 2`, `"version": 10`, "invalid version 10: must be from 1 to 9"},
+		{`["crash"]`, `["waiters"]`, "invalid version 2: must be 9 in a plan with waiters"},
 		{`["crash"]`, `["server-restart"]`, "invalid version 2: must be 8 in a plan with server-restart"},
 		{`["crash"]`, `["command"]`, "invalid version 2: must be 7 in a plan with command"},
 		{`["crash"]`, `["upgrade"]`, "invalid version 2: must be 5 in a plan with upgrade"},

@@ -37,6 +37,9 @@ type Service struct {
 
 	// These add scenarios, even if they do not fit into Options.Safety. Rollout needs [Rollout] in Can.
 	Rollout, Upgrade, Scale, PowerLoss, Command bool
+
+	// Jobs says that a worker prints the start and the end of each job. LateGrants then adds [LateGrant].
+	Jobs, LateGrants bool
 }
 
 // Draw makes the plan of a seed. The same seed and options give the same plan

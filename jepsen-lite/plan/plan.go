@@ -12,7 +12,8 @@ import (
 // Version is the version of the format. A plan with aimed scenarios or relays has version 2,
 // one with [LostResponse], [LostSession] or [NoInbound] has version 3, one with [Conditions]
 // has version 4, one with [Rollout], [Upgrade], [Rollback] or [Scale] has version 5, one with
-// [Plan.PowerLoss] has version 6, one with [Command] has version 7, and one with [ServerRestart] has version 8.
+// [Plan.PowerLoss] has version 6, one with [Command] has version 7, one with [ServerRestart] has version 8,
+// and one with [Waiters], [AcquireCrash], [ServerOutage] or [LateGrant] has version 9.
 const Version = 1
 
 // A Plan is what is to happen in a run.

@@ -17,15 +17,17 @@ const (
 	ownDeadline = "\nStop within one TTL of sending the last successful renewal,\nor when the lock's context is cancelled."
 	noResponse  = "the old owner kept working while its renewals got no response." + ownDeadline
 	lostSession = "the old owner kept working after its connection broke.\nStop at your own deadline. If the lock has no TTL, fence each write."
-	forgotten   = "the server lost the lock or other data, as in a restart.\nMake it durable. Redis needs --appendonly yes --appendfsync always."
+	forgotten   = "the server lost the lock or data, or a replica mishandled an error.\nTreat each error as an unknown outcome. If you have configured the\nserver yourself, make it store each write before it responds."
 	noExclusion = "the lock did not keep the second replica out.\nUse one lock for all replicas, and hold it until the work ends."
 	takingTurns = "\nIf each line is a job of its own, match the job's end with --done."
 	bystander   = "a waiting replica took a held lock when a third replica left.\nAcquire atomically, and check who holds the lock after each wait."
 
 	outlastingLock = "the job outlasted its lock.\nRenew the lock while the job runs, and stop if a renewal fails."
+	expiredWaiter  = "a waiter took the lock although its own session had expired.\nAfter each wait, check on the server that the lock is yours."
+	expiredGrant   = "a job started on a grant or renewal that had expired on its way.\nCount the TTL from the request, and check it before the job starts."
 	blindRelease   = "a late job released a lock that another replica held by then.\nCompare the lock's owner and delete the lock in one atomic step."
 
-	lateOverwrite = "the store accepted a write from an old owner.\nCheck the epoch (a fencing token) atomically with each write."
+	lateOverwrite = "the store accepted a write from an old owner.\nCheck the epoch (a fencing token) atomically with each write.\nWith sqlfence, write through the transaction of Tx."
 	lateResponse  = "the old owner responded after its lease had expired.\nCheck the lease after each read or write, before you respond."
 	staleCopy     = "a replica responded from an outdated copy.\nCheck the lease for reads too, and reload a key after each acquire."
 	lostWrite     = "the write was not durable, or a replica used an outdated copy.\nStore it before you respond, fence it, and reload after an acquire."
@@ -48,6 +50,13 @@ var ruleCauses = map[string]string{
 	"W7":      "a retry or a new owner repeated what had already been applied.\nStore an idempotency key atomically with each effect.",
 	"W9":      lateOverwrite,
 	"conduct": "the replica cannot start with what its last process left behind.\nSee the end of its log.",
+}
+
+// stallCauses has the likely cause of work that does not resume after a scenario.
+var stallCauses = map[string]string{
+	plan.Waiters:      "an acquire that failed has left the lock blocked.\nAfter an error, release the lock, or stop renewing its session.",
+	plan.AcquireCrash: "a replica died in its acquire, and left a lock without an expiry.\nSet the lock and its TTL in one atomic step.",
+	plan.ServerOutage: "the replicas gave up after a series of errors, or retry too rarely.\nRetry until the server responds, and limit the delay between tries.",
 }
 
 // forgetfulRules are those that a correct program breaks if its server loses data.

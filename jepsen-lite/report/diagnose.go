@@ -102,6 +102,9 @@ func (d *diagnoser) diagnose(v check.Violation) diagnosis {
 	if out.fault != nil && out.fault.Event.F == plan.ServerRestart && slices.Contains(forgetfulRules, v.Rule) {
 		out.cause = forgotten
 	}
+	if v.Rule == "K2" {
+		out.cause = stallCauses[out.fault.scenario()]
+	}
 	out.cause = cmp.Or(out.cause, ruleCauses[v.Rule])
 	out.faults = d.recentFaults(out.began)
 	return out

@@ -26,10 +26,11 @@ func (r *Report) summary() []string {
 		main := r.mainDiagnoses(r.violations())
 		return slices.Concat([]string{"VIOLATION: " + main[0].what + seed}, r.explain(main[0], main[1:]), r.excusedOverlaps(), r.observations())
 	case check.Unknown:
+		partitions, untested := untestedLines(r.notes(history.Untested))
 		reasons := slices.Concat(r.Judgement.Reasons, insertEarly(r.notes(history.NotAchieved), r.lastErrors()))
-		lines := append([]string{"UNKNOWN: no violation was found, but the run did not test enough" + seed}, indent("", reasons)...)
+		lines := slices.Concat([]string{"UNKNOWN: no violation was found, but the run did not test enough" + seed}, partitions, indent("", reasons))
 		if len(r.notes(history.Inconclusive)) > 0 && len(r.history.Ops) > 0 { // these say why a fault has missed
-			lines = append(lines, indent("not tested: ", r.notes(history.Untested))...)
+			lines = append(lines, untested...)
 		}
 		return slices.Concat(lines, r.excusedOverlaps(), r.observations())
 	}
@@ -38,10 +39,12 @@ func (r *Report) summary() []string {
 		unit = "lines"
 	}
 	lines := []string{fmt.Sprintf("VALID: no violation in %d %s%s", len(r.history.Ops), unit, seed)}
+	partitions, untested := untestedLines(r.untested())
+	lines = append(lines, partitions...)
 	if r.isFleet() && r.history.Terms.Coverage[check.AimedTakeovers] == 0 {
 		lines = append(lines, "  the plan required no takeover: that needs two replicas, and pauses or kills")
 	}
-	notes := insertEarly(r.observations(), indent("not tested: ", r.untested()))
+	notes := insertEarly(r.observations(), untested)
 	return append(lines, insertEarly(r.excusedOverlaps(), notes)...)
 }
 
@@ -145,6 +148,23 @@ func (r *Report) notes(f string) (messages []string) {
 func (r *Report) untested() []string {
 	missed := r.notes(history.NotAchieved)
 	return append(missed[:min(len(missed), 2*summaryItems)], r.notes(history.Untested)...)
+}
+
+// untestedLines returns the lines for such notes. Those about partitions without effect are separate,
+// because a run without partitions misses the most common mistakes.
+func untestedLines(notes []string) (partitions, others []string) {
+	for _, note := range notes {
+		line := "  not tested: " + note
+		switch {
+		case strings.HasPrefix(note, "partitions: "):
+			partitions = slices.Insert(partitions, 0, line)
+		case strings.HasPrefix(note, "partitions of the links "):
+			partitions = append(partitions, line)
+		default:
+			others = append(others, line)
+		}
+	}
+	return partitions, others
 }
 
 // lastErrors describes the errors of the first key that the run gave up on, or else the run's last.

@@ -112,6 +112,12 @@ func (d *diagnoser) whyOverlap(o overlap) string {
 		return noExclusion + takingTurns
 	case o.fault == nil, o.fault.To < o.From-recentTTLs*d.Terms.TTL:
 		return noExclusion
+	case o.fault.Event.Msg == plan.Waiters:
+		return expiredWaiter
+	case o.fault.Event.Msg == plan.LateGrant:
+		return expiredGrant
+	case o.fault.Event.Msg == plan.ServerOutage:
+		return noResponse
 	case jobs && o.fault.Event.F == plan.PauseHolder:
 		return blindRelease
 	case !o.fault.involved && replicaName.MatchString(o.fault.victim):

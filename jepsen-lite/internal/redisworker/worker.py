@@ -13,9 +13,13 @@ The holder of the lock prints "sending job ID". It is correct unless --bug selec
   predecessor    waits in a queue, and leads as soon as the candidate before it has left
   own-lock       with --jobs, puts its process ID into the lock's name
   blind-release  with --jobs, deletes the lock without checking its token
+  expired-waiter with --queue, does not check its own session after the wait
+  two-steps      sets the lock, and then its TTL
+  give-up        stops competing after 20 refused connections in a row
 
 With --jobs, the replicas take turns: each takes the lock for one job, and prints its start and its end.
-A --period above the TTL makes the job outlast its lock.
+A --period above the TTL makes the job outlast its lock. A job trusts a grant however late it is,
+unless --check-grant is set. With --queue, the replicas wait for the lock in a queue, under a session.
 
 With --renew-every, the holder prints "leading", and trusts its lease between two renewals.
 That is correct unless Redis forgets the lock, as in a restart without persistence.
@@ -37,6 +41,19 @@ return 0
 RELEASE = """
 if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) end
 return 0
+"""
+ENQUEUE = """
+redis.call('set', ARGV[1], 1, 'px', ARGV[2])
+return redis.call('rpush', 'queue', ARGV[1])
+"""
+# TURN renews the session. It returns 0 while a live session is ahead, and 2 if the caller's has expired.
+TURN = """
+local alive = redis.call('pexpire', ARGV[1], ARGV[2])
+for _, session in ipairs(redis.call('lrange', 'queue', 0, -1)) do
+  if session == ARGV[1] then return 2 - alive end
+  if redis.call('exists', session) == 1 then return 0 end
+end
+return 2
 """
 
 
@@ -75,26 +92,48 @@ def holds(redis: Redis, ttl_ms: int, bug: str, held: bool) -> bool:
         return redis.call("PEXPIRE", "lock", ttl_ms) == "1"
     if redis.call("EVAL", EXTEND, 1, "lock", token, ttl_ms) == "1":
         return True
+    if bug == "two-steps":
+        return redis.call("SETNX", "lock", token) == "1" and redis.call("PEXPIRE", "lock", ttl_ms) == "1"
     return redis.call("SET", "lock", token, "NX", "PX", ttl_ms) == "OK"
 
 
-def take_turns(redis: Redis, ttl_ms: int, period: float, bug: str, unlock_first: bool) -> None:
+def take_turns(redis: Redis, args: argparse.Namespace) -> None:
     token = os.getpid()
-    lock = f"lock-{token}" if bug == "own-lock" else "lock"
-    release = ("DEL", lock) if bug == "blind-release" else ("EVAL", RELEASE, 1, lock, token)
+    lock = f"lock-{token}" if args.bug == "own-lock" else "lock"
+    release = ("DEL", lock) if args.bug == "blind-release" else ("EVAL", RELEASE, 1, lock, token)
+    periods = itertools.cycle([args.period, 0, args.period] if args.mixed else [args.period])
     for number in itertools.count():
         try:
-            if redis.call("SET", lock, token, "NX", "PX", ttl_ms) == "OK":
+            expiry = time.monotonic() + args.ttl_ms / 1000
+            granted = redis.call("SET", lock, token, "NX", "PX", args.ttl_ms) == "OK"
+            if granted and (not args.check_grant or time.monotonic() + args.period < expiry):
                 print(f"starting job {token}-{number}")
-                time.sleep(period)
-                if unlock_first:
+                time.sleep(next(periods))
+                if args.unlock_first:
                     redis.call(*release)
                 print(f"finished job {token}-{number}")
-                if not unlock_first:
+                if not args.unlock_first:
                     redis.call(*release)
         except OSError:
             pass
         time.sleep(0.05)
+
+
+def wait_in_queue(redis: Redis, ttl_ms: int, period: float, bug: str) -> None:
+    for number in itertools.count():
+        session = f"{os.getpid()}-{number}"
+        with contextlib.suppress(OSError):
+            redis.call("EVAL", ENQUEUE, 0, session, ttl_ms)
+            turn = "0"
+            while turn == "0":
+                time.sleep(0.05)
+                turn = redis.call("EVAL", TURN, 0, session, ttl_ms)
+            if turn == "1" or bug == "expired-waiter":
+                print(f"starting job {session}")
+                time.sleep(period)
+                print(f"finished job {session}")
+            redis.call("DEL", session)
+        time.sleep(0.3)
 
 
 def lead(redis: Redis, ttl_ms: int, period: float, renew_every: float) -> None:
@@ -165,10 +204,16 @@ def main() -> None:
     parser.add_argument("--jobs", action="store_true")
     parser.add_argument("--unlock-first", action="store_true", help="print the end of a job after the release")
     parser.add_argument("--renew-every", type=float, default=0, help="seconds")
+    parser.add_argument("--queue", action="store_true")
+    parser.add_argument("--check-grant", action="store_true")
+    parser.add_argument("--mixed", action="store_true", help="every third job is empty")
+    parser.add_argument("--timeout", type=float, default=0, help="seconds for a request")
     args = parser.parse_args()
-    redis = Redis(args.redis, args.ttl_ms / 4000)
+    redis = Redis(args.redis, args.timeout or args.ttl_ms / 4000)
+    if args.queue:
+        wait_in_queue(redis, args.ttl_ms, args.period, args.bug)
     if args.jobs:
-        take_turns(redis, args.ttl_ms, args.period, args.bug, args.unlock_first)
+        take_turns(redis, args)
     if args.renew_every:
         lead(redis, args.ttl_ms, args.period, args.renew_every)
     if args.bug == "trust-watch":
@@ -176,9 +221,11 @@ def main() -> None:
     if args.bug == "predecessor":
         follow_predecessor(redis, args.ttl_ms, args.period)
     held = False
+    refusals = 0
     while True:
         try:
             held = holds(redis, args.ttl_ms, args.bug, held)
+            refusals = 0
             if not held:
                 time.sleep(0.1)
                 continue
@@ -187,7 +234,10 @@ def main() -> None:
             print("sending job", job)
             if args.bug == "late-claim":
                 redis.call("INCR", "jobs")
-        except OSError:
+        except OSError as error:
+            refusals += isinstance(error, ConnectionError)
+            if args.bug == "give-up" and refusals == 20:
+                threading.Event().wait()
             while args.bug == "assume-held":
                 time.sleep(args.period)
                 print("sending job", 0)
