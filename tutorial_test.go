@@ -88,7 +88,7 @@ func TestReadme(t *testing.T) {
 	}
 	script = strings.ReplaceAll(script, "127.0.0.1", fmt.Sprintf("127.77.%d.%d", os.Getpid()/250%250, os.Getpid()%250+1))
 	output := runScript(t, script, "CLONE="+clone)
-	for _, want := range []string{`(?m)^locked with token \d+$`, `added\n`, `(?m)^apples$`, `3 of 3 held`} {
+	for _, want := range []string{`(?m)^locked with token \d+$`, `added\n`, `(?m)^apples$`, `3 of 3 held`, `scenario 1 of 1: late-renewal`} {
 		if !regexp.MustCompile(want).MatchString(output) {
 			t.Errorf("the output lacks %q", want)
 		}
@@ -118,6 +118,9 @@ cd "$CLONE"
 // readmeStep adds to a block what the text around it says.
 func readmeStep(block string) string {
 	switch {
+	case strings.HasSuffix(block, "-- ./reports\n"): // '.ci/checks/detection locks' runs all scenarios, which takes minutes.
+		short := strings.Replace(strings.TrimSpace(block), " -- ", " --faults partition --duration 2s -- ", 1)
+		return short + " || [ $? = 2 ]\n"
 	case strings.Contains(block, "./reports "):
 		const lockers = `$(grep -o '^process [0-9]* locked' ~/output | sort -u | wc -l)`
 		return block + "until [ " + lockers + " = 3 ]; do sleep 1; done\nstop\n"
