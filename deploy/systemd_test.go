@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -75,6 +76,16 @@ func TestSystemd(t *testing.T) {
 	inside("a stop", `systemctl stop tenure; test "$(systemctl show -p Result --value tenure)" = success`)
 	inside("a start", `systemctl start tenure`)
 	inside("the lease after it", `tenure get t1 $tls | grep held`)
+
+	manual, err := os.ReadFile("../docs/operations/standalone.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	restore := regexp.MustCompile(`(?m)^tenure restore (\S+) .*--data (\S+) .*`).FindStringSubmatch(string(manual))
+	command, backup, data := restore[0], restore[1], restore[2]
+	inside("a backup", `tenure status $tls | grep ^CLUSTER >/run/old-cluster; mkdir -p `+filepath.Dir(backup)+`; tenure backup $tls `+backup)
+	inside("the manual's restore", `systemctl stop tenure; mv `+data+`{,.old}; `+command+`; systemctl start tenure`)
+	inside("the restored cluster", `tenure get t1 $tls; tenure status $tls | grep ^CLUSTER | grep -v "$(awk '{print $2}' /run/old-cluster)"`)
 }
 
 // systemdBoot makes a root for systemd and becomes its process 1.

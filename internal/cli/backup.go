@@ -155,6 +155,7 @@ var restoreVerb = verb{
 Use this after a majority of the nodes is permanently lost. Changes acknowledged
 after the backup are lost. The command writes the data directory of one node.
 Start its replica, or 'tenure serve'. The others join with empty directories.
+Under deploy/tenure.service, the data directory is /var/lib/private/tenure.
 FILE can be compressed with gzip, or '-' for standard input.
 
 This command restores no tenant data. For that, see 'tenure data restore'.
