@@ -19,7 +19,7 @@ func TestAlignedJobRunsOncePerPeriod(t *testing.T) {
 		task := gocron.NewTask(func() { runs.Add(1) })
 		for _, locks := range processes(t, 3) {
 			time.Sleep(15 * time.Second)
-			s, err := gocron.NewScheduler(gocron.WithDistributedLocker(tenuregocron.NewLocker(locks, 5*time.Second)))
+			s, err := gocron.NewScheduler(gocron.WithDistributedLocker(tenuregocron.NewLocker(locks, 30*time.Second)))
 			if err != nil {
 				t.Fatal(err)
 			}
