@@ -239,8 +239,8 @@ const (
 // has vanished.
 var connConfig = wire.Config{PingInterval: 500 * time.Millisecond, StallTimeout: 2 * time.Second, PingTimeout: 30 * time.Second}
 
-func (p *Pool) connect(ctx context.Context, addr string) (*wire.Conn, wire.Hello, error) {
-	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+func (p *Pool) connect(addr string) (*wire.Conn, wire.Hello, error) {
+	ctx, cancel := context.WithTimeout(p.ctx, connectTimeout)
 	defer cancel()
 	nc, err := p.network.Dial(ctx, addr)
 	if err != nil {

@@ -14,7 +14,7 @@ func (p *Pool) connectPastSpares(addr string) (*wire.Conn, wire.Hello, error) {
 	search, stop := context.WithTimeout(p.ctx, dialTimeout)
 	defer stop()
 	for first := true; ; first = false {
-		conn, peer, err := p.connect(p.ctx, addr)
+		conn, peer, err := p.connect(addr)
 		var refused *wire.Refused
 		if !errors.As(err, &refused) || !refused.Peer.IsSpare() || !p.dependsOn(addr) {
 			return conn, peer, err
@@ -25,7 +25,7 @@ func (p *Pool) connectPastSpares(addr string) (*wire.Conn, wire.Hello, error) {
 		}
 		if first {
 			for _, voter := range refused.Peer.Referral.Voters {
-				p.running.Go(func() { p.probe(search, voter, stop) })
+				p.running.Go(func() { p.probe(voter, stop) })
 			}
 		}
 		if !wire.AwaitRedial(search) {
@@ -41,8 +41,8 @@ func (p *Pool) dependsOn(addr string) bool {
 }
 
 // probe calls reached if the voter accepts a connection.
-func (p *Pool) probe(ctx context.Context, voter string, reached func()) {
-	conn, _, err := p.connect(ctx, voter)
+func (p *Pool) probe(voter string, reached func()) {
+	conn, _, err := p.connect(voter)
 	if err == nil {
 		reached()
 		_ = conn.Close()
