@@ -33,7 +33,7 @@ with --data. Use the backup with the highest term, and then the highest index.
 
   tenure backup /backups/tenure
   tenure backup - | gzip > tenure.gz
-  tenure backup survivor --data /var/lib/tenure
+  tenure backup survivor --data /var/lib/private/tenure
 `,
 	prepare: prepareBackup,
 }
@@ -170,7 +170,7 @@ may still be within their leases, so the new cluster grants no key for the old
 cluster's largest TTL. --holders-stopped skips that wait. If the largest TTL was
 raised after the backup, give the new value with --largest-ttl.
 
-  tenure restore /backups/tenure --id n1 --data /var/lib/tenure --old-cluster-is-gone
+  tenure restore /backups/tenure --id n1 --data /var/lib/private/tenure --old-cluster-is-gone
 `,
 	prepare: prepareRestore,
 }
