@@ -92,8 +92,15 @@ func testQueue() {
 // grant and its first line, each job sends a query, which it repeats until the server responds.
 func testJobs() {
 	has := func(behavior string) bool { return slices.Contains(os.Args[2:], behavior) }
+	if has("starts-slowly") {
+		time.Sleep(7 * queueTTL)
+	}
 	once := func(method string, s Session) (result bool, err error) {
-		client, err := rpc.Dial("tcp", os.Args[1])
+		addr := os.Args[1]
+		if s.ID == "query" && has("store") {
+			addr = os.Getenv("STORE")
+		}
+		client, err := rpc.Dial("tcp", addr)
 		if err != nil {
 			return false, err
 		}
@@ -158,6 +165,8 @@ func TestFaultsInAnAcquire(t *testing.T) {
 		{plan.AcquireCrash, "waits", ""},
 		{plan.AcquireCrash, "polls", ""},
 		{plan.AcquireCrash, "polls two-steps", "a lock without an expiry"},
+		{plan.AcquireCrash, "polls starts-slowly", ""},
+		{plan.ServerOutage, "polls store", ""},
 		{plan.ServerOutage, "waits", ""},
 		{plan.ServerOutage, "polls", ""},
 		{plan.ServerOutage, "gives-up", "after a series of errors"},
@@ -177,8 +186,8 @@ func TestFaultsInAnAcquire(t *testing.T) {
 				t.Fatal(err)
 			}
 			for range 3 { // On a busy machine, a fault can miss its moment.
-				code, out, _ := runWorker(t, "exec test-jobs {relay:db} "+c.behavior, "--plan", path, "--ttl", queueTTL.String(),
-					"--work", `starting (\S+)`, "--done", `finished (\S+)`, "--server", "db=test-queue {addr}")
+				code, out, _ := runWorker(t, "STORE={relay:store} exec test-jobs {relay:db} "+c.behavior, "--plan", path, "--ttl", queueTTL.String(),
+					"--work", `starting (\S+)`, "--done", `finished (\S+)`, "--server", "db=test-queue {addr}", "--server", "store=test-queue {addr}")
 				t.Log(out)
 				switch {
 				case c.cause == "" && code == exitValid, c.cause != "" && code == exitViolation && strings.Contains(out, c.cause):

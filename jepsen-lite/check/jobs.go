@@ -196,6 +196,9 @@ func provenOverlaps(h *history.History, jobs []job) (overlaps []overlap) {
 func longestOverlap(h *history.History, j job, earlier map[string]job) (rival job, length time.Duration) {
 	for _, replica := range keysOf(earlier) {
 		end := min(earlier[replica].until, j.until)
+		if earlier[replica].start.T <= j.start.Sent { // j has certainly started second, which is wrong however soon it has released the lock.
+			end = min(earlier[replica].until, j.end.Sent)
+		}
 		both := end - j.start.T - stalled(h, j.start.T, end)
 		if replica != j.start.Node && both > length {
 			rival, length = earlier[replica], both

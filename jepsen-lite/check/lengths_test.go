@@ -95,6 +95,7 @@ func (m *mix) plant(length, cutAt, rivalAt time.Duration) string {
 	replica, start := m.run(rivalAt, length)
 	m.faultAt("partition", replica+">db", start+cutAt, start+length+2000)
 	rival, _ := m.run(length, length)
+	m.faultAt("partition", replica+">"+rival, start+cutAt, start+length+4000) // The replicas may be the lock's cluster.
 	return replica + " and " + rival + " overlapped"
 }
 

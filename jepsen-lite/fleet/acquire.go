@@ -21,6 +21,7 @@ const (
 	errNoWaiter  = inapplicable("no waiting replica sent a request through a relay")
 	errNoGrant   = inapplicable("no waiting replica got the lock through a relay when a job ended")
 	errNoRival   = inapplicable("no job ran while the messages were held")
+	errHandshake = inapplicable("the replicas seem to connect for each acquire, so the kill may have hit only a handshake")
 	errHavePeers = inapplicable("the replicas connect to each other, and may not survive a kill of all of them")
 )
 
@@ -127,8 +128,11 @@ func (w *worker) expireWaiters(ctx context.Context, t *attempt) error {
 		return missed
 	}
 	nemesis.Sleep(ctx, t.ttl*3/2)
-	_, found := w.nextJob(ctx, []Replica{t.victim}, t.ttl)
-	if !found && !w.isRunning(job) {
+	running := w.isRunning(job) && job.T+w.lastLength()-w.rec.now() > t.ttl/4
+	if !running {
+		_, running = w.nextJob(ctx, []Replica{t.victim}, t.ttl)
+	}
+	if !running && !w.isRunning(job) {
 		b.lose()
 		return errNoRival
 	}
@@ -226,6 +230,9 @@ func (t *attempt) killInAcquire(ctx context.Context) error {
 		if err := kill(t.others[i]); err != nil {
 			return err
 		}
+	}
+	if missed == nil && t.traits.redials {
+		missed = errHandshake
 	}
 	t.aimer.steps.add(plan.AcquireCrash, missed)
 	return nil

@@ -44,6 +44,8 @@ type follower struct {
 	gaps     []time.Duration // between a key's batches, since the last measurement began
 	running  bool            // The job that started last has not ended.
 	length   time.Duration   // This is the length of the last job that ended before another one started.
+
+	shortest, longest time.Duration // These are the extremes of length.
 }
 
 // A tail is the position in one log.
@@ -165,7 +167,9 @@ func (f *follower) note(e history.Event) {
 		}
 		if p := f.byKey[e.Key]; p != nil && p.last.Node == e.Node && p.last.Req == e.Req {
 			f.running = false
-			f.length = e.T - p.last.T
+			f.length = e.T - p.last.Sent
+			f.shortest = min(cmp.Or(f.shortest, f.length), f.length)
+			f.longest = max(f.longest, f.length)
 		}
 		return
 	}
@@ -246,6 +250,13 @@ func (f *follower) lastLength() time.Duration {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.length
+}
+
+// lengthRange returns the lengths of the shortest and the longest job so far.
+func (f *follower) lengthRange() (shortest, longest time.Duration) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.shortest, f.longest
 }
 
 // keysWhere returns the keys whose progress meets a condition, in order.

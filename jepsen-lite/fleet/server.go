@@ -76,10 +76,11 @@ func (t *attempt) restartServers(ctx context.Context) error {
 }
 
 // stopServers keeps each server down for 1.5 TTLs, from the moment at which await returns. More than
-// two servers stop together, because they may form a quorum that hides the outage of one.
+// two servers stop together, because they may form a quorum that hides the outage of one. So do the
+// servers of jobs, because a job that gets its lock while its store is down would start late.
 func (t *attempt) stopServers(ctx context.Context, await func()) error {
 	together := 1
-	if len(t.fleet.servers) > 2 {
+	if len(t.fleet.servers) > 2 || t.cfg.Done != nil {
 		together = len(t.fleet.servers)
 	}
 	t.useAll(ctx)

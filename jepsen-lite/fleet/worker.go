@@ -3,6 +3,7 @@ package fleet
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -34,7 +35,10 @@ type worker struct {
 	steady []string      // the keys that were worked on regularly before the first fault
 	period time.Duration // between two lines of a key
 
-	resumed time.Time // This is when awaitResumed last succeeded.
+	resumed time.Time     // This is when awaitResumed last succeeded.
+	startup time.Duration // The program needed this long for its first line.
+	longJob time.Duration // This is the length of the longest job before the first fault.
+	redials bool          // See [traits].
 }
 
 func newWorker(fleet *supervisor) workload {
@@ -58,7 +62,7 @@ func (w *worker) giveUp(format string, args ...any) error {
 
 func (w *worker) started(r Replica) { w.begin(r) }
 func (w *worker) close()            { w.stop() }
-func (*worker) traits() traits      { return traits{} }
+func (w *worker) traits() traits    { return traits{redials: w.redials} }
 
 func (w *worker) describe(terms *history.Terms) {
 	terms.Tells = append(terms.Tells, history.TellsWork)
@@ -103,6 +107,12 @@ func (w *worker) play(ctx context.Context, t *attempt) error {
 		return w.pauseInTurn(ctx, t)
 	case plan.Overlap:
 		return w.pauseStandbys(ctx, t)
+	case plan.LateRenewal, plan.LostSession:
+		w.aimAtLongJob(ctx, t)
+	case plan.AcquireCrash:
+		err := errors.Join(t.killInAcquire(ctx), t.healAll(ctx))
+		w.awaitLines(ctx, w.steady, w.fleet.replicas, w.startup) // The start of all replicas does not count toward the time to resume.
+		return err
 	case plan.Waiters:
 		return w.disturbWaiters(ctx, t)
 	case plan.LateGrant:
@@ -137,6 +147,9 @@ func (w *worker) study(ctx context.Context) error {
 	}
 	defer w.fleet.waiting("lines that match --work", w.cfg.Start)()
 	printed := until(ctx, w.cfg.Start, func() bool { return len(withBatches(1)) > 0 })
+	w.startup = w.rec.now()
+	connections := w.fleet.relays.Made()
+	defer func() { w.redials = w.fleet.relays.Made()-connections > 2*int64(w.cfg.Replicas) }()
 	if printed && w.done != nil {
 		return w.studyJobs(ctx)
 	}
@@ -172,6 +185,7 @@ func (w *worker) studyJobs(ctx context.Context) error {
 		nemesis.Sleep(ctx, 2*w.cfg.TTL)
 		finished = until(ctx, w.cfg.Start, w.hasFinishedJobs)
 	})
+	_, w.longJob = w.lengthRange()
 	w.steady = []string{soleKey}
 	w.period = min(cmp.Or(period, w.cfg.TTL), w.cfg.TTL/4) // overlaps show without further lines, so scenarios need not wait for them
 	switch {
@@ -242,6 +256,21 @@ func (w *worker) nextJob(ctx context.Context, from []Replica, limit time.Duratio
 		return start.T >= since && slices.Contains(names(from), start.Node)
 	})
 	return start, found
+}
+
+// aimAtLongJob waits for a job that has outlasted the short ones, if the lengths differ by more than a TTL.
+// After an earlier fault, the checker could not tell a long job from a short one whose last line is late.
+func (w *worker) aimAtLongJob(ctx context.Context, t *attempt) {
+	shortest, _ := w.lengthRange()
+	age := shortest + 2*history.ShortestOverlap
+	if w.longJob < age+t.ttl {
+		return
+	}
+	until(ctx, age+t.ttl, func() bool {
+		job := w.lastStart()
+		return w.isRunning(job) && w.rec.now()-job.T >= age
+	})
+	t.aimAt(t.fleet.named(w.lastStart().Node))
 }
 
 // observe waits long enough for a second worker to show.

@@ -74,6 +74,7 @@ type traits struct {
 	exclusive  bool // only a key's owner serves it, or responses name the owner
 	listens    bool // a replica that runs can be expected to listen
 	paced      bool // its scenarios take about the time that the plan estimates
+	redials    bool // Its replicas keep opening connections, even without a fault.
 }
 
 // scripts has the scenarios as they run unless a workload has its own form.

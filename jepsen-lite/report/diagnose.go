@@ -102,8 +102,8 @@ func (d *diagnoser) diagnose(v check.Violation) diagnosis {
 	if out.fault != nil && out.fault.Event.F == plan.ServerRestart && slices.Contains(forgetfulRules, v.Rule) {
 		out.cause = forgotten
 	}
-	if v.Rule == "K2" {
-		out.cause = stallCauses[out.fault.scenario()]
+	if cause := stallCauses[out.fault.scenario()]; cause != "" && v.Rule == "K2" {
+		out.cause = cause + "\nIf it only needs longer, raise --available (Config.Available)."
 	}
 	out.cause = cmp.Or(out.cause, ruleCauses[v.Rule])
 	out.faults = d.recentFaults(out.began)
