@@ -32,8 +32,8 @@ func (b *balancer) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	return b.inside.Dial(ctx, "n1:1")
 }
 
-// behindBalancer returns a client whose only address is a load balancer. The leader is n3.
-func behindBalancer(t *testing.T, spares int64, unreachable ...string) *client.Client {
+// newBalancer starts a spare and three voters. The leader is n3.
+func newBalancer(t *testing.T, spares int64, unreachable ...string) *balancer {
 	_, network := leaders{"n1": "n3", "n2": "n3", "n3": "n3"}.serve(t)
 	for _, host := range unreachable {
 		network.Cut("c", host)
@@ -59,6 +59,12 @@ func behindBalancer(t *testing.T, spares int64, unreachable ...string) *client.C
 	}()
 	b := &balancer{Network: network.Host("c"), inside: network.Host("balancer")}
 	b.spares.Store(spares)
+	return b
+}
+
+// behindBalancer returns a client whose only address is a load balancer.
+func behindBalancer(t *testing.T, spares int64, unreachable ...string) *client.Client {
+	b := newBalancer(t, spares, unreachable...)
 	c, err := client.Dial(client.Config{Addrs: []string{"balancer:1"}, Network: b})
 	if err != nil {
 		t.Fatal(err)
@@ -98,4 +104,26 @@ func TestErrorNamesTheSpare(t *testing.T) {
 			}
 		})
 	}
+}
+
+// publishedPorts is a network that reaches each replica only at an address which the replica does not advertise.
+type publishedPorts struct{ client.Network }
+
+func (p publishedPorts) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	inside, ok := map[string]string{"host:1": "spare:1", "host:2": "spare:1", "host:3": "n3:1"}[addr]
+	if !ok {
+		return nil, &net.DNSError{Err: "no such host", Name: addr}
+	}
+	return p.Network.Dial(ctx, inside)
+}
+
+func TestSparesDoNotDelayTheNextAddress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, err := client.Dial(client.Config{Addrs: []string{"host:1", "host:2", "host:3"}, Network: publishedPorts{newBalancer(t, 0).inside}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+		renew(t, c, time.Second)
+	})
 }

@@ -8,22 +8,29 @@ import (
 	"example.com/tenure/internal/wire"
 )
 
+// maxSameSpare is the number of dials after which an address that has led to only one spare counts as that
+// spare's own, such as a published container port. A client with other addresses then tries those.
+const maxSameSpare = 4
+
 // connectPastSpares connects to addr, which may be a load balancer. While addr leads to spares and
 // no voter has responded at its own address, it dials addr again for up to dialTimeout.
 func (p *Pool) connectPastSpares(addr string) (*wire.Conn, wire.Hello, error) {
 	search, stop := context.WithTimeout(p.ctx, dialTimeout)
 	defer stop()
-	for first := true; ; first = false {
+	spares := make(map[string]bool) // by advertised address
+	for dials := 1; ; dials++ {
 		conn, peer, err := p.connect(addr)
 		var refused *wire.Refused
 		if !errors.As(err, &refused) || !refused.Peer.IsSpare() || !p.dependsOn(addr) {
 			return conn, peer, err
 		}
 		p.directory.onlySpare.Store(&addr)
-		if refused.Peer.Addr == addr {
+		spares[refused.Peer.Addr] = true
+		isAlias := len(spares) == 1 && dials >= maxSameSpare
+		if refused.Peer.Addr == addr || isAlias && len(p.directory.configured) > 1 {
 			return nil, peer, err
 		}
-		if first {
+		if dials == 1 {
 			for _, voter := range refused.Peer.Referral.Voters {
 				p.running.Go(func() { p.probe(voter, stop) })
 			}
