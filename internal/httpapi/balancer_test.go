@@ -36,11 +36,16 @@ func (n *network) balanced(t *testing.T, next func() string) *Client {
 func withSpare(t *testing.T) *network {
 	n := new(network)
 	n.serve(t, "n1:1", NewHandler(Config{Backend: newFake()}))
-	n.serve(t, "spare:1", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		w.Header().Set(VotersHeader, "n1:1 n2:1 n3:1")
-		refuse(w, &tenure.UnavailableError{Reason: "this replica is a spare"})
-	}))
+	n.serve(t, "spare:1", http.HandlerFunc(respondAsSpare))
 	return n
+}
+
+func respondAsSpare(w http.ResponseWriter, r *http.Request) {
+	if r.URL.Path == "/readyz" {
+		return
+	}
+	w.Header().Set(VotersHeader, "n1:1 n2:1 n3:1")
+	refuse(w, &tenure.UnavailableError{Reason: "this replica is a spare"})
 }
 
 func TestClientPassesSpares(t *testing.T) {
@@ -145,6 +150,42 @@ func TestWatchOutlastsAnOutage(t *testing.T) {
 			})
 			if !errors.Is(err, context.DeadlineExceeded) || !slices.Equal(events, []string{"granted"}) || !slices.Equal(stalls, test.stalls) {
 				t.Errorf("%s: events %q, stalls %v, error %v", name, events, stalls, err)
+			}
+		})
+	}
+}
+
+// With published container ports, each address is one replica, and the voters' own addresses are unreachable.
+func TestSpareDoesNotDelayTheNextAddress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := new(network)
+		n.serve(t, "host:1", http.HandlerFunc(respondAsSpare))
+		n.serve(t, "host:2", NewHandler(Config{Backend: newFake()}))
+		began := time.Now()
+		_, err := n.client(t, "host:1", "host:2").Get(t.Context(), "k")
+		if took := time.Since(began); err != nil || took > 100*time.Millisecond {
+			t.Errorf("after %v: %v", took, err)
+		}
+	})
+}
+
+func TestClientPassesSparesAtSeveralBalancers(t *testing.T) {
+	for _, addrs := range [][]string{{"balancer:1", "balancer:2"}, {"balancer:1", "down:1"}, {"down:1", "balancer:1"}} {
+		synctest.Test(t, func(t *testing.T) {
+			n := withSpare(t)
+			c := n.client(t, addrs...)
+			var dials atomic.Int64
+			c.http.Transport.(*http.Transport).DialContext = func(ctx context.Context, network, addr string) (net.Conn, error) {
+				if !strings.HasPrefix(addr, "balancer:") {
+					return nil, errNobody
+				}
+				if dials.Add(1) > 20 {
+					return n.dial(ctx, network, "n1:1")
+				}
+				return n.dial(ctx, network, "spare:1")
+			}
+			if err := c.Transfer(deadline(t, 5*time.Second), "n2"); err != nil {
+				t.Errorf("%q: %v", addrs, err)
 			}
 		})
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"slices"
 	"time"
 
 	"example.com/tenure"
@@ -21,7 +22,8 @@ func (r spareRefusal) Unwrap() error { return r.error }
 func isFromSpare(err error) bool { return errors.As(err, new(spareRefusal)) }
 
 // attemptPastSpares sends the call to order[0], which may be a load balancer. While spares refuse
-// the call and no voter responds at its own address, it repeats the call on new connections.
+// the call, it repeats the call on new connections. It stops once a voter responds at its own address,
+// or a later address of order is ready.
 func (c *Client) attemptPastSpares(ctx context.Context, call call, order []target, body []byte) (*http.Response, error) {
 	response, err := c.attemptMonitored(ctx, call, order, body)
 	if !isFromSpare(err) || len(c.targets.addrs) == 0 { // A client without addresses is for one replica.
@@ -33,12 +35,19 @@ func (c *Client) attemptPastSpares(ctx context.Context, call call, order []targe
 	}
 	search, stop := context.WithTimeout(ctx, limit)
 	defer stop()
-	for _, voter := range c.targets.referred() {
-		go func() {
-			if c.probe(search, voter) > unreachable {
-				stop()
-			}
-		}()
+	stopAt := func(t target, want health) {
+		if c.probe(search, t) >= want {
+			stop()
+		}
+	}
+	voters := c.targets.referred()
+	for _, voter := range voters {
+		go stopAt(voter, responding)
+	}
+	for _, later := range order[1:] {
+		if !slices.Contains(voters, later) {
+			go stopAt(later, ready)
+		}
 	}
 	for isFromSpare(err) {
 		if !wire.AwaitRedial(search) {
