@@ -15,7 +15,7 @@ import (
 
 // httpHandler serves the HTTP API.
 func (n *Node) httpHandler() http.Handler {
-	cfg := httpapi.Config{Backend: backend{n}, Prune: n.Prune, MaxLong: max(n.port.MaxHTTP()/2, 1)}
+	cfg := httpapi.Config{Backend: backend{n}, Prune: n.Prune, InCluster: n.Ready, MaxLong: max(n.port.MaxHTTP()/2, 1)}
 	if host, _, err := net.SplitHostPort(n.cfg.Advertise); err == nil {
 		cfg.Hosts = []string{host}
 	}

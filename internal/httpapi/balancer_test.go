@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -112,6 +113,19 @@ func TestWatchEndsOnlyWithoutTheCluster(t *testing.T) {
 		ahead, _ := watchPage(t.Context(), f, "/v1/watch", "c0ffee-9")
 		time.Sleep(7 * time.Second)
 		ahead.want(t, "id: c0ffee-9\n\n"+end)
+	})
+}
+
+// A replica is also unready during a shutdown, and while a recovered cluster waits.
+func TestWatchStaysOnAnUnreadyReplicaWithACluster(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFake()
+		f.setReady(false)
+		p := &page{header: http.Header{}}
+		r := httptest.NewRequestWithContext(t.Context(), "GET", "/v1/watch", nil)
+		go NewHandler(Config{Backend: f, InCluster: func() error { return nil }}).ServeHTTP(p, r)
+		time.Sleep(20 * time.Second)
+		p.want(t, "id: c0ffee-0\n\n: alive\n\n")
 	})
 }
 

@@ -54,6 +54,9 @@ type Config struct {
 	Debug       http.Handler // serves /debug/ to admins
 	Keeper      Keeper
 	LogEnd      func() LogEnd // required with a Keeper
+	// InCluster returns an error while the node has no contact with its cluster. The default is
+	// Backend.Ready, which with a Keeper also fails for other reasons.
+	InCluster func() error
 }
 
 // What a request costs of the node's memory. Each may always cost as much as
@@ -84,11 +87,14 @@ func NewHandler(cfg Config) http.Handler {
 	if cfg.Hello == nil {
 		cfg.Hello = func() wire.Hello { return wire.Hello{} }
 	}
+	if cfg.InCluster == nil {
+		cfg.InCluster = func() error { return cfg.Backend.Ready() }
+	}
 	s := &server{
 		backend: cfg.Backend, hello: cfg.Hello, caller: cfg.Caller, hosts: cfg.Hosts,
 		long: make(chan struct{}, cfg.MaxLong), memory: budget.New(memoryShare, memoryPool),
 		audit: cfg.Audit, history: cfg.History, restoreWait: cfg.RestoreWait, starvation: cfg.Starvation,
-		keeper: cfg.Keeper, logEnd: cfg.LogEnd,
+		keeper: cfg.Keeper, logEnd: cfg.LogEnd, inCluster: cfg.InCluster,
 	}
 	if s.keeper != nil {
 		s.keeper.Attach(s.fullStatus)
@@ -136,6 +142,7 @@ type server struct {
 	fleets      surveyor
 	keeper      Keeper
 	logEnd      func() LogEnd
+	inCluster   func() error
 }
 
 // A request is one that found its route.

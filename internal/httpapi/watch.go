@@ -68,7 +68,7 @@ func (s *server) watch(r *request) error {
 	r.writer.Header().Set("Content-Type", "text/event-stream")
 	r.writer.Header().Set("Connection", "close")     // A load balancer can then choose another node when the client resumes.
 	r.writer.Header().Set("X-Accel-Buffering", "no") // nginx buffers responses by default
-	stream := &stream{control: http.NewResponseController(r.writer), writer: r.writer, node: s.backend, cluster: status.ClusterID}
+	stream := &stream{control: http.NewResponseController(r.writer), writer: r.writer, server: s, cluster: status.ClusterID}
 	stream.addPosition(start)
 	if another {
 		stream.add(change{event: tenure.Event{Kind: tenure.EventMissed, Index: start}, last: true})
@@ -107,7 +107,7 @@ func watchOptions(r *request) (o tenure.WatchOptions, cluster string, err error)
 type stream struct {
 	control  *http.ResponseController
 	writer   http.ResponseWriter
-	node     Backend
+	server   *server
 	cluster  string // its id
 	position uint64 // the index of the last ID without an event
 	unready  int    // the number of consecutive failed checks
@@ -166,7 +166,7 @@ func (s *stream) run(ctx context.Context, watcher tenure.Watch) {
 // checkNode returns an error once the node has lost the cluster. The age of the watcher
 // cannot show that, because it is unknown on a node that has restarted without the cluster.
 func (s *stream) checkNode() error {
-	err := s.node.Ready()
+	err := s.server.inCluster()
 	if err == nil {
 		s.unready = 0
 		return nil
@@ -182,7 +182,7 @@ func (s *stream) checkNode() error {
 // its way. A watch of a quiet key would otherwise resume from an index that no node has any more.
 func (s *stream) skipUnwatched(watcher tenure.Watch, changes <-chan change) {
 	// These reads follow the path of an event, so that none can pass between them.
-	applied := s.node.Status().AppliedIndex
+	applied := s.server.backend.Status().AppliedIndex
 	if watcher.Age() >= 0 && len(changes) == 0 && applied > s.position {
 		s.addPosition(applied)
 	}
