@@ -1,11 +1,14 @@
 package sqlfence
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"regexp"
 	"strings"
 	"time"
+
+	"github.com/hashicorp/go-hclog"
 )
 
 // mysqlNumber finds the number of an error from MySQL, whose driver has no method that returns it.
@@ -40,17 +43,32 @@ var (
 	closedText = regexp.MustCompile(`(bad|invalid) connection|conn closed|broken pipe|connection reset|\bEOF\b`)
 )
 
-// explain names the option if one of the limits can have caused the error of a transaction that has
-// run for the given time. lost says whether its connection has failed. Any other error is unchanged.
-func (l limits) explain(err error, ran time.Duration, lost bool) error {
+// remedy names the option if one of the limits can have caused the error of a transaction that has
+// run for the given time. lost says whether its connection has failed. For any other error, it returns "".
+func (l limits) remedy(err error, ran time.Duration, lost bool) string {
 	code := errorCode(err)
 	switch {
 	case err == nil || l == limits{}:
-		return err
+		return ""
 	case ran >= l.lockWait && lockTimeoutCode.MatchString(code) && !strings.Contains(err.Error(), nowaitText):
-		return fmt.Errorf("%w (a fenced transaction may wait %v for a lock; to allow more, raise sqlfence.IdleTimeout)", err, l.lockWait)
+		return fmt.Sprintf("a fenced transaction may wait %v for a lock; to allow more, raise sqlfence.IdleTimeout", l.lockWait)
 	case ran >= l.idle && (idleTimeoutCode.MatchString(code) || lost && closedText.MatchString(err.Error())):
-		return fmt.Errorf("%w (a fenced transaction may be idle for %v; to allow more, raise sqlfence.IdleTimeout)", err, l.idle)
+		return fmt.Sprintf("a fenced transaction may be idle for %v; to allow more, raise sqlfence.IdleTimeout", l.idle)
 	}
-	return err
+	return ""
+}
+
+// withRemedy adds a remedy to an error that Tx wraps anyway.
+func withRemedy(err error, remedy string) error {
+	if remedy == "" {
+		return err
+	}
+	return fmt.Errorf("%w (%s)", err, remedy)
+}
+
+// logRemedy logs the remedy for an error that Tx must return unchanged, because callers compare it or assert its type.
+func logRemedy(ctx context.Context, key string, err error, remedy string) {
+	if remedy != "" {
+		hclog.FromContext(ctx).Warn("a SQL transaction has exceeded a limit of its fence", "key", key, "error", err, "remedy", remedy)
+	}
 }

@@ -32,8 +32,8 @@ type FenceOf[T, O any] struct {
 // lost, and a fleet opens the tenant again, even if the caller drops the error. After any other
 // error, nothing was committed. The error matches [tenure.ErrFenced] if the lease is not held, or
 // if the database no longer has its seal. In the second case, Tx also releases the lease.
-// While ctx and the lease are valid, Tx returns the error of work unchanged, unless the error comes
-// from the limits of [IdleTimeout]. Tx then wraps it.
+// While ctx and the lease are valid, Tx returns the error of work unchanged. If that error comes
+// from the limits of [IdleTimeout], Tx also writes a warning to the logger of hclog.FromContext.
 //
 // If ctx is cancelled or the lease ends, the transaction is rolled back, with pgx's own pool only
 // once work has returned. If the commit has begun, Tx instead waits for its outcome for up to the
@@ -100,7 +100,7 @@ func (f *FenceOf[T, O]) attempt(ctx context.Context, options O, work func(T) err
 		return overtaken, err
 	}
 	if err := f.table.location.check(schema, err); err != nil {
-		return failed, f.opError("check the seal", applied.explain(err, time.Since(began), false))
+		return failed, f.opError("check the seal", withRemedy(err, applied.remedy(err, time.Since(began), false)))
 	}
 	if epoch != f.lease.Epoch() {
 		return refused, f.wrongSeal(epoch)
@@ -110,7 +110,8 @@ func (f *FenceOf[T, O]) attempt(ctx context.Context, options O, work func(T) err
 		if errors.Is(rollbackErr, sql.ErrTxDone) && txCtx.Err() == nil && !readOnly {
 			return inDoubt, f.unknownOutcome(fmt.Errorf("the function must leave Commit and Rollback to Tx: %w", err))
 		}
-		return failed, applied.explain(err, time.Since(began), rollbackErr != nil)
+		logRemedy(ctx, f.lease.Key(), err, applied.remedy(err, time.Since(began), rollbackErr != nil))
+		return failed, err
 	}
 
 	detach()
@@ -128,13 +129,14 @@ func (f *FenceOf[T, O]) attempt(ctx context.Context, options O, work func(T) err
 	})
 	defer stop()
 	unknown, err := f.table.dialect.commit(txCtx, tx)
-	err = applied.explain(err, time.Since(began), true)
+	remedy := applied.remedy(err, time.Since(began), true)
 	switch {
 	case err == nil:
 		return committed, nil
 	case unknown && !readOnly:
-		return inDoubt, f.unknownOutcome(err)
+		return inDoubt, f.unknownOutcome(withRemedy(err, remedy))
 	}
+	logRemedy(ctx, f.lease.Key(), err, remedy)
 	return failed, err
 }
 

@@ -9,11 +9,13 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"reflect"
 	"strconv"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
 	"github.com/lib/pq"
 
 	"example.com/tenure"
@@ -345,44 +347,47 @@ func TestLateEvictionSparesTheSuccessor(t *testing.T) {
 	}
 }
 
-func TestOwnTimeoutsAreExplained(t *testing.T) {
+// Programs retry after a timeout by comparing the driver's error, or by asserting its type.
+func TestOwnTimeoutsAreExplainedAndTheirErrorsUnchanged(t *testing.T) {
 	each(t, all, func(s *site) {
 		s.exec("INSERT INTO item VALUES (0)")
 		seals := s.open(sqlfence.IdleTimeout(time.Second))
-		own := errors.New("own")
+		check := func(name string, explained bool, work func(session) error) {
+			var log strings.Builder
+			var own error
+			ctx := hclog.WithContext(s.Context(), hclog.New(&hclog.LoggerOptions{Output: &log}))
+			err := s.own(seals).tx(ctx, sql.TxOptions{}, func(tx session) error {
+				own = work(tx)
+				return own
+			})
+			if err == nil || own != nil && !reflect.DeepEqual(err, own) {
+				s.Fatalf("%s: got %v, want a failure that leaves the function's error %v unchanged", name, err, own)
+			}
+			if text := log.String() + err.Error(); strings.Contains(text, "sqlfence.IdleTimeout") != explained {
+				s.Errorf("%s: the log and the error are %q, but should name the option: %v", name, text, explained)
+			}
+		}
 		// afterTimeout calls next once the server has ended the transaction, which frees its seal.
-		afterTimeout := func(next func(session) error) error {
-			return s.own(seals).do(func(tx session) error {
+		afterTimeout := func(next func(session) error) func(session) error {
+			return func(tx session) error {
 				s.exec("UPDATE tenure_fence SET owner = ''")
 				return next(tx)
-			})
+			}
 		}
-		if err := afterTimeout(func(session) error { return own }); err != own {
-			s.Errorf("got %v, want the function's own error", err)
-		}
-		statement := afterTimeout(insert(1))
-		commit := afterTimeout(func(session) error { return nil })
+		check("another error", false, afterTimeout(func(session) error { return errors.New("own") }))
+		check("a statement", true, afterTimeout(insert(1)))
+		check("a commit", true, afterTimeout(func(session) error { return nil }))
 		obstacle, err := s.admin.Begin()
 		must(s, err)
 		defer obstacle.Rollback()
 		must(s, errorOf(obstacle.Exec("UPDATE item SET n = 1")))
-		o := s.own(seals)
-		for _, err := range []error{statement, commit, o.do(run("UPDATE item SET n = 2"))} {
-			if err == nil || !strings.Contains(err.Error(), "sqlfence.IdleTimeout") {
-				s.Errorf("got %v, want an error that names the option", err)
-			}
-		}
-		var refusal error
-		err = o.do(func(tx session) error {
+		check("a wait for a lock", true, run("UPDATE item SET n = 2"))
+		check("NOWAIT", false, func(tx session) error {
 			if s.server != "mariadb" { // Its error for NOWAIT is that of a lock timeout.
 				must(s, tx.exec(s.either("SELECT pg_sleep(0.6)", "DO sleep(0.6)")))
 			}
-			refusal = tx.exec("SELECT n FROM item FOR UPDATE NOWAIT")
-			return refusal
+			return tx.exec("SELECT n FROM item FOR UPDATE NOWAIT")
 		})
-		if err == nil || err.Error() != refusal.Error() {
-			s.Errorf("got %v, want the function's own error %v", err, refusal)
-		}
 	})
 }
 
