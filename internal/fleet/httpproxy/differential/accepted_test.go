@@ -38,6 +38,10 @@ var accepted = []struct {
 		{`end`, `do=close ` + slow + forwards},
 		{`start|runs: fleet "", plain "run"`, slow + ` !frame body=\d{1,4}$` + forwards},
 	}},
+	{"A forward can decompress a body twice", "That needs middleware that decompresses the body and keeps `Content-Encoding: gzip`, and later middleware that wraps the body again. The upload must also be chunked or over 1 MiB, and contain a gzip file or yield no bytes for 1 s. Decompress last, or inside `Handle`.", []pattern{
+		{`read|start|runs|status`, `out=inflate encoding=gzfile frame|body=(104857[567]|13107..)$ out=(otel|maxbytes|fragile|signature)` + forwards},
+		{`runs: fleet "", plain "run"`, `out=inflate encoding=gz frame out=(otel|maxbytes|fragile) ` + slow + forwards},
+	}},
 	{"Status 100 comes early", "A forward needs the body before the handler reads it. So does a waiting request without `Fleet.Listener`, after 250 ms.", []pattern{
 		{`continue: fleet "100", plain ""`, `expect` + forwards},
 		{`continue: fleet "100", plain ""`, `expect fleet=bare wait`},
@@ -47,9 +51,10 @@ var accepted = []struct {
 		{`log: fleet "1", plain "0"`, `do=panic|in=fragile out=recover out=log` + forwards},
 		{`runs: fleet "run run", plain "run"`, `do=panic|server=writetimeout method` + forwards},
 	}},
-	{"Timeouts count differently", "They start again on the owner, and after a wait of more than 25% of the timeout. A shorter wait counts toward them. Bytes that were read ahead stay readable. Middleware that reads the body before `Handle` has only the usual time. Over HTTP/2 or without `Fleet.Listener`, the new start replaces a deadline that middleware has set, so set it inside `Handle`.", []pattern{
+	{"Timeouts count differently", "They start again on the owner, and after a wait of more than 25% of the timeout. A shorter wait counts toward them. Bytes that were read ahead stay readable. Middleware that reads the body before `Handle` has only the usual time. Over HTTP/2 or without `Fleet.Listener`, a slow `Open` and a wait for `MaxRunning` always count, and a new start replaces a deadline that middleware has set.", []pattern{
 		{`runs: fleet ""|status: fleet "(broken|503)"`, `server send=(stall|duplex) out=(signature|gunzip|inflate) via|wait`},
 		{`status: fleet "(broken|503)"`, `server=writetimeout wait=queue do=work`},
+		{`status: fleet "(broken|503)"`, `server=writetimeout wait=open do=work proto=2|fleet=bare`},
 		{`status: fleet "\d+", plain "(broken|422|403|415)"`, `server via|wait`},
 		{`runs: fleet "", plain "run"`, `server=writetimeout proto=2 send=trickle out=signature via|wait`},
 		{`runs: fleet "run", plain ""`, `server=readtimeout send=(stall|duplex) in=signature via|wait`},

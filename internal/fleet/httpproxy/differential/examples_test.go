@@ -71,12 +71,31 @@ var examples = map[string][]string{
 	"a body is decompressed once": {
 		"via=other body=1000 encoding=gzip out=inflate do=read",
 		"via=other body=1000 encoding=gzfile out=inflate do=read",
-		"via=other fleet=bare body=1000 encoding=gzfile frame=chunked out=inflate out=otel do=read",
+		"via=other fleet=bare body=1000 encoding=gzfile frame=chunked out=otel out=inflate do=read",
+		"via=other body=1000 encoding=gzfile out=inflate out=otel do=read",
+		"via=other body=1000 encoding=gzip frame=chunked out=inflate out=otel do=read",
+		"via=other body=1000 encoding=gzip frame=chunked expect=100 out=inflate out=otel do=read",
+		"via=other body=1310720 encoding=gzip out=inflate out=otel do=read",
 		"via=other body=1310720 encoding=gzfile out=inflate do=read",
 		"via=other body=1000 encoding=mislabelled out=otel do=read",
 		"via=other body=1000 encoding=gzip out=otel in=gunzip do=read",
 		"via=other body=1000 encoding=gzip frame=chunked out=otel in=inflate do=read",
 	},
+}
+
+// Middleware around Handle must see what it sees on one server, with every protocol and kind of server.
+func TestOuterMiddlewareKeepsItsEncodingAndDeadlines(t *testing.T) {
+	for _, server := range []string{"", "proto=2 ", "fleet=bare ", "fleet=bare proto=2 ", "fleet=nowrap proto=2 "} {
+		for _, body := range []string{"1000", "1000 frame=chunked", "1000 frame=chunked send=trickle", "1000 frame=chunked send=duplex"} {
+			for _, wrapper := range []string{"otel", "maxbytes:5000", "signature"} {
+				wantEqual(t, server+"via=other encoding=gzip body="+body+" out="+wrapper+" out=needsgzip do=read")
+			}
+		}
+		for _, wait := range []string{"wait=open ", "wait=queue "} {
+			wantEqual(t, server+wait+"server=writetimeout out=deadlines:60000 do=work:16100 do=status:201")
+			wantEqual(t, server+wait+"server=readtimeout body=2000 send=stall out=deadlines:60000 do=read")
+		}
+	}
 }
 
 func TestExamples(t *testing.T) {

@@ -133,6 +133,13 @@ var undrawn = map[string]func(layer, http.ResponseWriter, *http.Request){
 		http.NewResponseController(w).SetWriteDeadline(deadline)
 		l.ServeHTTP(w, r)
 	},
+	"needsgzip": func(l layer, w http.ResponseWriter, r *http.Request) {
+		if r.Method != http.MethodOptions && r.Header.Get("Content-Encoding") != "gzip" {
+			http.Error(w, "not gzip", http.StatusUnsupportedMediaType)
+			return
+		}
+		l.ServeHTTP(w, r)
+	},
 	"unsized": func(l layer, w http.ResponseWriter, r *http.Request) { // Some decompressors do this.
 		r = r.Clone(r.Context())
 		r.ContentLength = -1

@@ -109,6 +109,9 @@ func (m *monitor) report(overlaps bool, what string) {
 	}
 }
 
+// A multistreamer has the method by which the fleet recognizes a gzip reader.
+type multistreamer interface{ Multistream(bool) }
+
 func (m *monitor) wrap(source io.ReadCloser) io.ReadCloser {
 	body := wrappedBody{Closer: source, reader: func(p []byte) (int, error) {
 		m.update(func() { m.pending++ })
@@ -117,6 +120,12 @@ func (m *monitor) wrap(source io.ReadCloser) io.ReadCloser {
 		defer m.work()
 		return source.Read(p)
 	}}
+	if z, ok := source.(multistreamer); ok {
+		return struct {
+			wrappedBody
+			multistreamer
+		}{body, z}
+	}
 	if _, ok := source.(io.WriterTo); ok { // The fleet recognizes a buffered body by this method.
 		return bufferedBody{body}
 	}
