@@ -5,7 +5,7 @@ go 1.26.0
 replace example.com/tenure => ../
 
 require (
-	example.com/tenure v0.11.0
+	example.com/tenure v0.12.0
 	github.com/hashicorp/go-hclog v1.6.3
 	github.com/jackc/pgx/v5 v5.14.1
 	go.etcd.io/etcd/client/v3 v3.7.5
@@ -15,7 +15,7 @@ require (
 )
 
 require (
-	example.com/tenure/durable/s3store v0.11.0 // indirect
+	example.com/tenure/durable/s3store v0.12.0 // indirect
 	github.com/Workiva/go-datastructures v1.1.3 // indirect
 	github.com/asynkron/gofun v0.0.0-20220329210725-34fed760f4c2 // indirect
 	github.com/aws/aws-sdk-go-v2 v1.51.2 // indirect
@@ -58,7 +58,7 @@ require (
 )
 
 require (
-	example.com/tenure/durable/remote v0.11.0
+	example.com/tenure/durable/remote v0.12.0
 	github.com/armon/go-metrics v0.4.1 // indirect
 	github.com/asynkron/protoactor-go v0.0.0-20240822202345-3c0e61ca19c9
 	github.com/beorn7/perks v1.0.1 // indirect

@@ -50,7 +50,7 @@ spec:
               labelSelector: {matchLabels: {app: tenure}}
       containers:
         - name: tenure
-          image: tenure:0.11.0
+          image: tenure:0.12.0
           command: [tenure, serve]
           args:
             - --id=$(POD)
@@ -115,7 +115,7 @@ spec:
   enableServiceLinks: false
   containers:
     - name: init
-      image: tenure:0.11.0
+      image: tenure:0.12.0
       command: [tenure, init]
       args: [--addr=tenure-0.tenure:7400, --timeout=5m, --tls-cert=/tls/node.crt, --tls-key=/tls/node.key, --tls-ca=/tls/ca.crt]
       resources:

@@ -4,7 +4,7 @@ go 1.25.0
 
 replace example.com/tenure => ../
 
-require example.com/tenure v0.11.0
+require example.com/tenure v0.12.0
 
 require (
 	github.com/armon/go-metrics v0.4.1 // indirect

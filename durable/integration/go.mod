@@ -12,9 +12,9 @@ replace (
 tool example.com/tenure/examples/notes
 
 require (
-	example.com/tenure v0.11.0
-	example.com/tenure/durable/remote v0.11.0
-	example.com/tenure/durable/s3store v0.11.0
+	example.com/tenure v0.12.0
+	example.com/tenure/durable/remote v0.12.0
+	example.com/tenure/durable/s3store v0.12.0
 	github.com/aws/aws-sdk-go-v2 v1.51.2
 	github.com/aws/aws-sdk-go-v2/service/s3 v1.119.3
 	github.com/aws/smithy-go v1.33.0

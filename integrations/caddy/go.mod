@@ -8,8 +8,8 @@ replace (
 )
 
 require (
-	example.com/tenure v0.11.0
-	example.com/tenure/integrations/certmagic v0.11.0
+	example.com/tenure v0.12.0
+	example.com/tenure/integrations/certmagic v0.12.0
 	github.com/caddyserver/caddy/v2 v2.11.9
 	github.com/caddyserver/certmagic v0.25.6
 )

@@ -5,7 +5,7 @@ go 1.26.0
 replace example.com/tenure => ../..
 
 require (
-	example.com/tenure v0.11.0
+	example.com/tenure v0.12.0
 	github.com/caddyserver/certmagic v0.25.6
 )
 

@@ -5,7 +5,7 @@ go 1.25.0
 replace example.com/tenure => ../..
 
 require (
-	example.com/tenure v0.11.0
+	example.com/tenure v0.12.0
 	k8s.io/apimachinery v0.34.1
 	k8s.io/client-go v0.34.1
 )

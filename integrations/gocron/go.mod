@@ -5,7 +5,7 @@ go 1.25.0
 replace example.com/tenure => ../..
 
 require (
-	example.com/tenure v0.11.0
+	example.com/tenure v0.12.0
 	github.com/go-co-op/gocron/v2 v2.23.2
 )
 

@@ -5,7 +5,7 @@ go 1.25.0
 replace example.com/tenure => ../..
 
 require (
-	example.com/tenure v0.11.0
+	example.com/tenure v0.12.0
 	github.com/hashicorp/go-hclog v1.6.3
 	google.golang.org/grpc v1.84.1
 	google.golang.org/protobuf v1.36.12

@@ -9,12 +9,12 @@ replace (
 )
 
 require (
-	example.com/tenure v0.11.0
-	example.com/tenure/durable/remote v0.11.0
+	example.com/tenure v0.12.0
+	example.com/tenure/durable/remote v0.12.0
 )
 
 require (
-	example.com/tenure/durable/s3store v0.11.0 // indirect
+	example.com/tenure/durable/s3store v0.12.0 // indirect
 	github.com/armon/go-metrics v0.4.1 // indirect
 	github.com/aws/aws-sdk-go-v2 v1.51.2 // indirect
 	github.com/aws/aws-sdk-go-v2/aws/protocol/eventstream v1.8.2 // indirect

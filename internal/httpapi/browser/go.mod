@@ -3,7 +3,7 @@ module example.com/tenure/internal/httpapi/browser
 go 1.25.0
 
 require (
-	example.com/tenure v0.11.0
+	example.com/tenure v0.12.0
 	github.com/chromedp/cdproto v0.162.7
 	github.com/chromedp/chromedp v0.25.0
 )

@@ -3,7 +3,7 @@ module example.com/tenure/durable/sqlitedb/internal/drivers
 go 1.26.0
 
 require (
-	example.com/tenure v0.11.0
+	example.com/tenure v0.12.0
 	github.com/jackc/pgx/v5 v5.14.1
 	github.com/mattn/go-sqlite3 v1.14.55
 	github.com/ncruces/go-sqlite3 v0.39.1
@@ -11,7 +11,7 @@ require (
 )
 
 require (
-	example.com/tenure/durable/s3store v0.11.0 // indirect
+	example.com/tenure/durable/s3store v0.12.0 // indirect
 	github.com/anishathalye/porcupine v1.3.1 // indirect
 	github.com/armon/go-metrics v0.4.1 // indirect
 	github.com/aws/aws-sdk-go-v2 v1.51.2 // indirect
@@ -49,7 +49,7 @@ require (
 )
 
 require (
-	example.com/tenure/durable/remote v0.11.0
+	example.com/tenure/durable/remote v0.12.0
 	github.com/dustin/go-humanize v1.1.0 // indirect
 	github.com/fatih/color v1.13.0 // indirect
 	github.com/google/uuid v1.6.0 // indirect
