@@ -32,7 +32,7 @@ var accepted = []struct {
 		{`runs: fleet ""|status: fleet "(broken|500)"`, `out=fragile body=\d{5}` + forwards},
 		{`read: fleet "failed|body: fleet "10 bytes`, `out=fragile out=recover body=\d{5}` + forwards},
 	}},
-	{"A forward can wait for the body", "It first reads 1 MiB of a wrapped body of known length, because middleware may have changed that length, and the first bytes of any body of up to 4 KiB. On the owner, closing a body can wait for its end.", []pattern{
+	{"A forward can wait for the body", "It first reads 1 MiB of a wrapped body of known length, because middleware may have changed that length, and the first bytes of any body of up to 4 KiB. It waits up to 1 s for the start of a wrapped gzip body. On the owner, closing a body can wait for its end.", []pattern{
 		{`start|end|runs: fleet "", plain "run"`, slow + ` !frame` + wraps + forwards},
 		{`status: fleet "503"`, `send=(stall|duplex) !frame wait=move` + wraps},
 		{`end`, `do=close ` + slow + forwards},
