@@ -18,7 +18,7 @@ func (a *app) serve(ctx context.Context) error {
 	replica, err := service.Start(ctx, "orders", &service.Options{
 		Seeds: []string{a.seeds}, NodeListen: a.listen, HTTP: a.httpAddr, Data: a.dataDir, Insecure: a.insecure,
 		Advertise: a.httpAdvertise, NodeAdvertise: a.advertise, TTL: a.ttl,
-		AutoRecover: true, Store: a.storeURL, Schemes: durable.Schemes{"postgres": postgres.Open},
+		AutoRecover: true, Store: a.storeURL, Schemes: durable.Schemes{"postgres": postgres.Open, "postgresql": postgres.Open},
 		ShutdownDelay: 3 * time.Second, Logger: slogadapter.New(slog.Default()),
 	})
 	if err != nil {
