@@ -61,6 +61,8 @@ func TestReleasedPlansOpenWhole(t *testing.T) {
 			}
 		}
 		var stored struct {
+			Version    int
+			Aimed      []string
 			Workloads  []string
 			Faults     []plan.Fault
 			Conditions plan.Conditions
@@ -70,6 +72,9 @@ func TestReleasedPlansOpenWhole(t *testing.T) {
 		}
 		if !reflect.DeepEqual(p.Faults, stored.Faults) || !slices.Equal(p.Workload, stored.Workloads) || p.Conditions != stored.Conditions {
 			t.Errorf("read %+v, stored %+v", p, stored)
+		}
+		if p.Version != stored.Version || !slices.Equal(p.Aimed, stored.Aimed) {
+			t.Errorf("read version %d with the scenarios %q, stored %d with %q", p.Version, p.Aimed, stored.Version, stored.Aimed)
 		}
 	})
 }

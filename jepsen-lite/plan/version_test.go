@@ -30,3 +30,19 @@ func TestPlansHaveTheOldestVersionThatFits(t *testing.T) {
 		}
 	}
 }
+
+// Earlier releases must refuse these scenarios by the plan's version, and 0.12.0 must accept them.
+func TestScenariosOfVersion9(t *testing.T) {
+	for _, name := range []string{"waiters", "acquire-crash", "server-outage", "late-grant"} {
+		p := aimed(1, time.Second, time.Minute, plan.KindsOf(plan.Fleet)...)
+		p.Aimed = []string{name}
+		p.Version = 9
+		if err := p.Validate(); err != nil {
+			t.Errorf("%s with version 9: %v", name, err)
+		}
+		p.Version = 8
+		if err := p.Validate(); err == nil || !strings.Contains(err.Error(), "9 in a plan with "+name) {
+			t.Errorf("%s with version 8: got %v, want an invalid version", name, err)
+		}
+	}
+}
