@@ -23,6 +23,7 @@ jobs:
           - {part: stores, minutes: 20}
           - {part: modules, minutes: 25}
           - {part: jepsen, minutes: 15}
+          - {part: toolchains, minutes: 15}
           - {part: race, minutes: 25}
     uses: ./.github/workflows/part.yml
     with:
