@@ -424,7 +424,6 @@ func TestLeaderStaysWithSlowFollowerDisks(t *testing.T) {
 	})
 }
 
-// After a long failure, Raft pauses for seconds before it sends the next request.
 func TestFollowerIsNotStuckAfterItsDiskHung(t *testing.T) {
 	onSite(t, "the disk hangs for 30 s", func(site *site) {
 		s := newNarrowSite(site, narrowing{})

@@ -12,9 +12,9 @@ import (
 // renewSnapshotTime limits how long renewSnapshot waits for its log entry to commit.
 const renewSnapshotTime = 30 * time.Second
 
-// renewSnapshot requests a snapshot with a higher index than the latest one. A follower needs that
-// if it already has the latest snapshot, but shares no log entry with this leader. The call does
-// not block, and does nothing while an earlier call is still making its request.
+// renewSnapshot requests a snapshot with a higher index than the latest one. A follower of 0.12.0
+// or earlier needs that if it already has the latest snapshot, but shares no log entry with this
+// leader. The call does not block, and does nothing while an earlier call is still making its request.
 func (rf *Raft) renewSnapshot() {
 	if !rf.renewing.CompareAndSwap(false, true) {
 		return
@@ -28,7 +28,7 @@ func (rf *Raft) renewSnapshot() {
 			// The future is ignored, because Raft never resolves it if the disk fails.
 			rf.instance.Load().Snapshot()
 		}
-		rf.log.Info("asked for a snapshot for a follower without any entry in common", "error", err)
+		rf.log.Info("requested a newer snapshot because a follower already has the latest one", "error", err)
 	})
 	if !started {
 		rf.renewing.Store(false)

@@ -169,6 +169,7 @@ func completeBootstrap(stores storage.Stores, first raft.Configuration) error {
 
 // openTransport starts Raft's side of the port.
 func (rf *Raft) openTransport(p *port.Port, directory Directory) *port.Transport {
+	base := rf.guard.LogBase()
 	return p.NewTransport(port.TransportConfig{
 		Timeout:        pace.CallTimeout(rf.cfg.ElectionTimeout),
 		TimeoutFor:     rf.pacer.requestTimeout,
@@ -203,6 +204,7 @@ func (rf *Raft) openTransport(p *port.Port, directory Directory) *port.Transport
 		Left:             rf.failover.peerLeft,
 		Refused:          rf.failover.refusedVote,
 		OtherCluster:     directory.Succeeded,
+		LogBase:          port.Position{Index: base.Index, Term: base.Term},
 		SnapshotOutdated: rf.renewSnapshot,
 		Logger:           logging.ForRaft(rf.life.Context(), rf.log.Named("transport"), rf.cfg.Seats),
 	})

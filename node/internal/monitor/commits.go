@@ -74,7 +74,12 @@ func (w *commitWatch) check(status consensus.Status) {
 		replication := w.Peers.Get(s.ID).Replication
 		id, _ := identity.SplitServerID(s.ID)
 		warned[s.ID] = states[i] == stuck || w.warned[s.ID] && replication.Term == status.Term
-		if warned[s.ID] && !w.warned[s.ID] && w.SlowLeader() == "" {
+		newlyStuck := warned[s.ID] && !w.warned[s.ID]
+		if newlyStuck {
+			// One lost message would otherwise cost a large request's whole deadline, which can be minutes.
+			w.Raft.Abort(s.ID)
+		}
+		if newlyStuck && w.SlowLeader() == "" {
 			w.Log.Warn("a follower responds to heartbeats but does not take log entries: check the MTU, firewalls and proxies between the nodes, and the follower's log",
 				"peer", id, "addr", string(s.Address), "received_bytes", replication.Received, "error", cmp.Or(replication.Err, errNotArriving))
 		}

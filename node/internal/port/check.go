@@ -21,6 +21,7 @@ func (t *Transport) inspect() {
 				continue
 			}
 			t.hear(rpc.Command)
+			t.prepareAppend(rpc.Command)
 			t.pass(rpc)
 		case <-t.stop:
 			return
@@ -33,6 +34,20 @@ func (t *Transport) hear(command any) {
 	req, ok := command.(*raft.AppendEntriesRequest)
 	if ok && t.config.Heard != nil && committedTerm(req) == req.Term {
 		t.config.Heard(req.Term, req.LeaderCommitIndex)
+	}
+}
+
+// prepareAppend adjusts a request with entries or a commit index before Raft sees it.
+func (t *Transport) prepareAppend(command any) {
+	req, ok := command.(*raft.AppendEntriesRequest)
+	if !ok {
+		return
+	}
+	// Raft would commit up to the end of its own log. Entries behind the request's end have not been
+	// compared with the leader's, and may be a former leader's.
+	req.LeaderCommitIndex = min(req.LeaderCommitIndex, req.PrevLogEntry+uint64(len(req.Entries)))
+	if t.followsSnapshot(req) {
+		req.PrevLogEntry = 0 // Raft then compares only the request's own entries.
 	}
 }
 
@@ -66,6 +81,7 @@ func (t *Transport) pass(rpc raft.RPC) {
 			if vote, ok := resp.Response.(*raft.RequestVoteResponse); ok && !vote.Granted && t.config.Refused != nil {
 				t.config.Refused(vote.Term)
 			}
+			t.noteInstalled(rpc.Command, resp)
 			t.afterTermStored(resp, durable)
 		case resp := <-durable:
 			rpc.RespChan <- resp // has room for the only one
@@ -256,9 +272,8 @@ func (t *Transport) checkInstall(req *raft.InstallSnapshotRequest) error {
 	case !known:
 		return errors.New("a snapshot, when Raft has not started")
 	case req.LastLogIndex <= applied:
-		// It was under way for long, and newer ones overtook it; or its leader
-		// found no entry in common with this node's log, see SnapshotOutdated.
-		// Raft would go back to it, and then miss the entries in between.
+		// The leader has repeated it, or newer ones have overtaken it. Raft would
+		// go back to it, and then miss the entries in between.
 		return fmt.Errorf("%s: it ends at entry %d, when entry %d is applied", outdated, req.LastLogIndex, applied)
 	case !t.streams.anyFrom(string(t.DecodePeer(req.Addr))):
 		return fmt.Errorf("a snapshot in the name of %q, where no stream comes from", req.Addr)

@@ -33,7 +33,8 @@ type member struct {
 	transport *Transport
 	raft      atomic.Pointer[raft.Raft]
 	silenced  atomic.Bool
-	rate      int // bytes a second that each connection brings it, 0: as many as there are
+	outdated  atomic.Int64 // how often a follower has refused its snapshot as outdated
+	rate      int          // bytes a second that each connection brings it, 0: as many as there are
 }
 
 // A cluster is a few members on a network in memory.
@@ -110,7 +111,10 @@ func (m *member) start() {
 			return r.AppliedIndex(), true
 		},
 		SnapshotPatience: time.Second,
-		SnapshotOutdated: m.takeSnapshot,
+		SnapshotOutdated: func() {
+			m.outdated.Add(1)
+			m.takeSnapshot()
+		},
 	})
 	config := raft.DefaultConfig()
 	config.LocalID = serverID(m.id)

@@ -36,4 +36,5 @@ func (t *Transport) drop(server raft.ServerID) {
 	}
 	t.current.Delete(server)
 	t.unanswered.Delete(server)
+	t.outdated.Delete(server)
 }

@@ -22,6 +22,23 @@ type beat struct {
 	err  error
 }
 
+// undialled reports whether the heartbeat has failed for lack of a connection.
+func (b *beat) undialled() bool {
+	select {
+	case <-b.done:
+		return isUndialled(b.err)
+	default:
+		return false
+	}
+}
+
+// unansweredBeat returns the peer's latest heartbeat, or nil if the peer has responded to it.
+func (t *Transport) unansweredBeat(id raft.ServerID) *beat {
+	stored, _ := t.unanswered.Load(id)
+	b, _ := stored.(*beat)
+	return b
+}
+
 // heartbeat sends a heartbeat, or continues to wait for the one in flight.
 func (t *Transport) heartbeat(id raft.ServerID, target raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	waited := t.quiet.await(id, t.stop)
@@ -56,8 +73,7 @@ func (t *Transport) heartbeat(id raft.ServerID, target raft.ServerAddress, req *
 // beatInFlight returns the peer's unfinished heartbeat of the request's term, or starts one.
 func (t *Transport) beatInFlight(id raft.ServerID, target raft.ServerAddress, req raft.AppendEntriesRequest) *beat {
 	b := &beat{term: req.Term, since: time.Now(), done: make(chan struct{})}
-	stored, _ := t.unanswered.Load(id)
-	if last, ok := stored.(*beat); ok && last.term == req.Term {
+	if last := t.unansweredBeat(id); last != nil && last.term == req.Term {
 		select {
 		case <-last.done:
 			b.since = last.since

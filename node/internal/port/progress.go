@@ -77,6 +77,18 @@ func (t *Transport) Extend(server raft.ServerID, d time.Duration) {
 	})
 }
 
+// Abort ends the large request to a server, so that Raft sends it again on another connection. It
+// spares a server that responds to no heartbeat, because that one is waiting for a snapshot's data,
+// and has its own limit for that.
+func (t *Transport) Abort(server raft.ServerID) {
+	if b := t.unansweredBeat(server); b != nil && time.Since(b.since) >= t.config.TimeoutFor(server) {
+		return
+	}
+	if s, ok := t.streams.carrying.Load(server); ok {
+		_ = s.(*stream).Close()
+	}
+}
+
 // Receiving returns how many bytes have arrived of the requests whose rest this node is waiting for.
 func (t *Transport) Receiving() int64 { return t.streams.receiving.Load() }
 

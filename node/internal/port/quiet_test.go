@@ -27,7 +27,7 @@ func TestAcceptedRequestsReplaceHeartbeats(t *testing.T) {
 			var heartbeats atomic.Int64
 			go acceptAll(follower, &heartbeats)
 			request := func(commit uint64) {
-				req := &raft.AppendEntriesRequest{RPCHeader: header("n1"), Term: 7, LeaderCommitIndex: commit}
+				req := &raft.AppendEntriesRequest{RPCHeader: header("n1"), Term: 7, PrevLogEntry: commit, LeaderCommitIndex: commit}
 				if err := leader.AppendEntries(serverID("n2"), "n2:7400", req, new(raft.AppendEntriesResponse)); err != nil {
 					t.Error(err)
 				}

@@ -3,7 +3,6 @@ package port
 import (
 	"cmp"
 	"errors"
-	"io"
 	"strings"
 	"sync"
 	"time"
@@ -104,17 +103,11 @@ type TransportConfig struct {
 	// away before its sender is cut off, since Raft does nothing else
 	// meanwhile; 0 is five seconds.
 	SnapshotPatience time.Duration
-	// SnapshotOutdated is called, if it is not nil, when a follower refused
-	// this leader's snapshot because it has applied more. Only a newer one can
-	// help it, so the node should commit an entry and take a snapshot. It is
-	// called again and again until then, and must not block.
-	//
-	// It takes no old snapshot to get there. A snapshot replaces the whole log
-	// of a follower; if its leader dies after the first entry that follows, and
-	// the next leader doesn't have that entry, then the follower's log and the
-	// leader's have no entry in common, and Raft sends the snapshot which the
-	// follower already has: without a pause if it is accepted
-	// (hashicorp/raft#697).
+	// LogBase is the end of the stored snapshot if the log lacks that entry, and otherwise zero.
+	LogBase Position
+	// SnapshotOutdated, if not nil, is called whenever a follower refuses this leader's snapshot
+	// because it has applied all of it. The node should then commit an entry and take a snapshot,
+	// because a follower of 0.12.0 or earlier may accept nothing else. It must not block.
 	SnapshotOutdated func()
 	Logger           hclog.Logger // nil is nowhere
 }
@@ -174,6 +167,9 @@ type Transport struct {
 	logEnd  logEnd
 
 	unanswered sync.Map // the latest *beat by raft.ServerID, unless the server has responded to it
+	outdated   sync.Map // by raft.ServerID, the latest snapshotOffer that the server has refused as outdated
+
+	logBase Position // see prepareAppend; only inspect's goroutine uses it
 }
 
 // MaxPool is how many idle connections are kept for each peer: one for
@@ -191,6 +187,7 @@ func (p *Port) NewTransport(config TransportConfig) *Transport {
 		streams: newStreams(p, config),
 		checked: make(chan raft.RPC),
 		stop:    make(chan struct{}),
+		logBase: config.LogBase,
 	}
 	t.NetworkTransport = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream:                  t.streams,
@@ -287,8 +284,12 @@ func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, r
 	})
 	// NoRetryBackoff marks a mismatch of the logs, which Raft resolves with older entries.
 	done(failure(err, resp.Success || resp.NoRetryBackoff || resp.Term > req.Term))
-	if err != nil || !resp.Success {
+	if err != nil {
+		t.awaitHeartbeat(id, req.Term)
 		return err
+	}
+	if !resp.Success {
+		return nil
 	}
 	t.unanswered.Delete(id)
 	if t.config.Responded != nil {
@@ -336,30 +337,6 @@ func isHeartbeat(req *raft.AppendEntriesRequest) bool {
 	return len(req.Entries) == 0 && req.PrevLogEntry == 0 && req.LeaderCommitIndex == 0
 }
 
-// reachPoll is how often a peer is dialled that can't be reached.
-const reachPoll = 50 * time.Millisecond
-
-// reach tries a request again while the peer can't be dialled, for as long as the
-// leader needs it to. Raft itself would back off, for up to ten seconds after a while,
-// and nothing wakes it: a peer that comes back would get no entries for that long,
-// and if another voter stopped meanwhile, the cluster would stand still. The request
-// did not reach anyone before, and sending it late is no different from a slow
-// network.
-func (t *Transport) reach(peer raft.ServerID, term uint64, send func() error) error {
-	for {
-		err := send()
-		var undialled *dialError
-		if !errors.As(err, &undialled) || !t.config.Needs(peer, term) || t.config.Silenced() {
-			return err
-		}
-		select {
-		case <-time.After(reachPoll):
-		case <-t.stop:
-			return err
-		}
-	}
-}
-
 // RequestVote is raft.Transport's.
 func (t *Transport) RequestVote(id raft.ServerID, target raft.ServerAddress, req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
 	if t.config.Silenced() {
@@ -382,41 +359,6 @@ func (t *Transport) RequestPreVote(id raft.ServerID, target raft.ServerAddress, 
 	err := t.again(id, func() error { return t.NetworkTransport.RequestPreVote(id, target, req, resp) })
 	if err == nil && t.config.Yields != nil && t.config.Yields() {
 		resp.Granted = t.yields.counts(id, resp.Granted)
-	}
-	return err
-}
-
-// again sends a request for a vote on another connection when one broke at once.
-// Those for votes lie idle from election to election, and if the peer was
-// restarted meanwhile all of them are broken; without another try the election
-// would be lost to that. Asking twice for a vote is asking once. The same holds for
-// entries, whose failure would count against the leader.
-func (t *Transport) again(peer raft.ServerID, send func() error) error {
-	started := time.Now()
-	var undialled *dialError
-	for range MaxPool {
-		err := send()
-		if err == nil || errors.As(err, &undialled) || time.Since(started) > t.config.TimeoutFor(peer)/4 {
-			return err
-		}
-	}
-	return send()
-}
-
-// InstallSnapshot is raft.Transport's.
-func (t *Transport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
-	if t.config.Silenced() {
-		return ErrSilenced
-	}
-	if t.config.Resigned(req.Term) {
-		return errResigned
-	}
-	done := t.config.Replicating(id, req.Term)
-	// What can't be dialled has read nothing of the data.
-	err := t.reach(id, req.Term, func() error { return t.NetworkTransport.InstallSnapshot(id, target, req, resp, data) })
-	done(failure(err, resp.Success || resp.Term > req.Term))
-	if err != nil && strings.Contains(err.Error(), outdated) && t.config.SnapshotOutdated != nil {
-		t.config.SnapshotOutdated()
 	}
 	return err
 }

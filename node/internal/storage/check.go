@@ -43,6 +43,9 @@ func (g *Guarded) Check() error {
 	if err := g.checkCover(base.Index, broken, log); err != nil {
 		return err
 	}
+	if base.Index < log.first || base.Index > log.last {
+		g.logBase = base
+	}
 	if log.last == 0 || log.last >= base.Index {
 		return nil
 	}
@@ -50,6 +53,10 @@ func (g *Guarded) Check() error {
 	g.truncated.Store(false) // Raft has not started yet
 	return err
 }
+
+// LogBase returns the newest snapshot that Check has found, if the log lacks that snapshot's last
+// entry. Otherwise it returns the zero value.
+func (g *Guarded) LogBase() raft.SnapshotMeta { return g.logBase }
 
 // brokenSnapshot is one that can't be read.
 type brokenSnapshot struct {

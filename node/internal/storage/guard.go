@@ -68,6 +68,8 @@ type Guarded struct {
 	speed      speed
 	stallLimit atomic.Int64 // a time.Duration
 
+	logBase raft.SnapshotMeta // set by Check
+
 	shortages atomic.Uint64 // calls for snapshots that failed by one
 
 	mu     sync.Mutex
