@@ -9,11 +9,17 @@ import (
 	"example.com/tenure"
 	"example.com/tenure/internal/bootstrap"
 	"example.com/tenure/internal/wire"
+	"example.com/tenure/node/internal/consensus"
 )
 
 // Confirmed is confirmed, for tests with whole clusters.
 func (n *Node) Confirmed(ctx context.Context, read func() (raft.Configuration, error)) (raft.Configuration, error) {
 	return n.raft.Confirmed(ctx, read)
+}
+
+// Alter makes a change of the members, as the leader does.
+func (n *Node) Alter(ctx context.Context, change func(raft.Configuration) (*consensus.Change, error)) error {
+	return n.raft.Alter(ctx, change)
 }
 
 // Admit is join, as another node asks for it.

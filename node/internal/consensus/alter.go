@@ -41,23 +41,28 @@ func Remove(server raft.ServerID) *Change {
 func (rf *Raft) Alter(ctx context.Context, change func(raft.Configuration) (*Change, error)) error {
 	select {
 	case rf.altering <- struct{}{}:
-		defer func() { <-rf.altering }()
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 	wanted, err := change(rf.Latest())
 	if wanted == nil || err != nil {
+		<-rf.altering
 		return err
 	}
-	return rf.await(ctx, wanted.submit(rf.instance.Load(), remaining(ctx)))
+	return rf.awaitChange(ctx, wanted.submit(rf.instance.Load(), remaining(ctx)))
 }
 
-// await waits for the future of a membership change. Raft resolves such a future even if a disk
-// failure stops its main loop. It does not resolve those of transfers and snapshots in that case,
-// so never pass them to await.
-func (rf *Raft) await(ctx context.Context, f raft.IndexFuture) error {
+// awaitChange waits for the future of a membership change. Raft resolves such a future even if a
+// disk failure stops its main loop. The next change may start only then, also if ctx is cancelled
+// earlier, because Raft publishes the new configuration only after the leader's sync.
+func (rf *Raft) awaitChange(ctx context.Context, f raft.IndexFuture) error {
 	done := make(chan error, 1)
-	if !rf.proposals.Go(func() { done <- rf.awaitFuture(f) }) {
+	started := rf.proposals.Go(func() {
+		done <- rf.awaitFuture(f)
+		<-rf.altering
+	})
+	if !started {
+		<-rf.altering
 		return lifetime.ErrClosed
 	}
 	select {
