@@ -11,7 +11,7 @@ import (
 
 // lagBehind starts three nodes on simulated disks, and returns with the lagger stopped after it has
 // missed so many entries.
-func (s *site) lagBehind(missed, keys int, tap func(passage) bool) (hangDisk func() (heal func())) {
+func (s *site) lagBehind(missed, keys int, tap func(passage) fate) (hangDisk func() (heal func())) {
 	disks := s.simulateDisks()
 	withDisk := s.change
 	s.change = func(host string, cfg *node.Config) {
@@ -35,11 +35,11 @@ func (s *site) hangUnder(kind messageKind, keys int) (heal func()) {
 	var hangDisk func() (heal func())
 	hung := make(chan func(), 1)
 	missed := map[messageKind]int{entriesMessage: 30, snapshotMessage: missedForSnapshot}[kind]
-	hangDisk = s.lagBehind(missed, keys, func(p passage) bool {
+	hangDisk = s.lagBehind(missed, keys, func(p passage) fate {
 		if p == (passage{"n1", lagger, kind, beforeRequest}) && armed.CompareAndSwap(true, false) {
 			hung <- hangDisk()
 		}
-		return false
+		return delivered
 	})
 	armed.Store(true)
 	s.start(lagger)
@@ -114,15 +114,12 @@ func TestFailingFollowerIsRetriedRarely(t *testing.T) {
 		onSite(t, fmt.Sprint(c.effect, " of ", c.kind), func(s *site) {
 			var armed atomic.Bool
 			var requests atomic.Int64
-			s.lagBehind(c.missed, 20, func(p passage) bool {
+			s.lagBehind(c.missed, 20, func(p passage) fate {
 				if p != (passage{"n1", lagger, c.kind, beforeRequest}) || !armed.Load() {
-					return false
+					return delivered
 				}
 				requests.Add(1)
-				if c.effect == reset {
-					s.net.Reset(p.from, p.to)
-				}
-				return true
+				return s.lose(p, c.effect)
 			})
 			armed.Store(true)
 			s.start(lagger)
@@ -138,11 +135,14 @@ func TestFailingFollowerIsRetriedRarely(t *testing.T) {
 func TestRestartedFollowerContinuesBehindItsSnapshot(t *testing.T) {
 	onSite(t, "the response to the first entries is lost", func(s *site) {
 		var armed atomic.Bool
-		s.lagBehind(missedForSnapshot, 1, func(p passage) bool {
+		s.lagBehind(missedForSnapshot, 1, func(p passage) fate {
 			if p == (passage{"n1", lagger, snapshotMessage, beforeResponse}) {
 				armed.Store(true)
 			}
-			return armed.Load() && p == passage{"n1", lagger, entriesMessage, beforeResponse}
+			if armed.Load() && p == (passage{"n1", lagger, entriesMessage, beforeResponse}) {
+				return dropped
+			}
+			return delivered
 		})
 		s.grants("n1")
 		s.start(lagger)
@@ -161,7 +161,7 @@ func TestRestartedFollowerContinuesBehindItsSnapshot(t *testing.T) {
 func TestPausedSnapshotIsNotRepeated(t *testing.T) {
 	onSite(t, "the data pauses for 4 s", func(s *site) {
 		var sent, paused atomic.Int64
-		s.lagBehind(missedForSnapshot, 100, func(p passage) bool {
+		s.lagBehind(missedForSnapshot, 100, func(p passage) fate {
 			switch p {
 			case passage{"n1", lagger, snapshotMessage, beforeRequest}:
 				sent.Add(1)
@@ -169,12 +169,45 @@ func TestPausedSnapshotIsNotRepeated(t *testing.T) {
 				paused.Add(1)
 				time.Sleep(4 * time.Second)
 			}
-			return false
+			return delivered
 		})
 		s.start(lagger)
 		s.ready(lagger)
 		if sent.Load() != 1 || paused.Load() != 1 {
 			s.Errorf("the snapshot was sent %d times and paused %d times, want once each", sent.Load(), paused.Load())
+		}
+	})
+}
+
+// A follower that is slower than the majority always has a request in flight while the leader is busy.
+func TestBusyFollowerSurvivesRepeatedLosses(t *testing.T) {
+	onSite(t, "two large requests are lost", func(s *site) {
+		var armed atomic.Bool
+		s.lagBehind(0, 0, func(p passage) fate {
+			if p == (passage{"n1", lagger, entriesMessage, withinRequest}) && armed.CompareAndSwap(true, false) {
+				return vanished
+			}
+			return delivered
+		})
+		s.slowLinks([]string{"n1", lagger}, 100*time.Millisecond)
+		s.start(lagger)
+		s.ready(lagger)
+		keepBusy := func(d time.Duration) {
+			for range d / (50 * time.Millisecond) {
+				s.must(s.acquireMany("n1", 1, time.Second))
+				time.Sleep(50 * time.Millisecond)
+			}
+		}
+		for round := range 2 {
+			armed.Store(true)
+			for range 6 {
+				s.must(s.acquireMany("n1", 4000, time.Second))
+			}
+			want := s.nodes["n1"].Status().AppliedIndex
+			keepBusy(4 * time.Second)
+			if got := s.nodes[lagger].Status().AppliedIndex; armed.Load() || got < want {
+				s.Fatalf("round %d: lost: %v; the follower is at entry %d of %d after 4 s", round, !armed.Load(), got, want)
+			}
 		}
 	})
 }

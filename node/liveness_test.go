@@ -53,6 +53,8 @@ func TestMajorityKeepsGrantingAfterKnownFaults(t *testing.T) {
 	bySnapshot := catchUp{voters: threeNodes, minority: []string{"n2"}, missed: missedForSnapshot, keys: 1}
 	byLargeSnapshot := catchUp{voters: threeNodes, minority: []string{"n2"}, missed: missedForSnapshot, keys: 100}
 	byLargeEntries := catchUp{voters: threeNodes, minority: []string{"n2"}, missed: 30, keys: 500}
+	afterPatience := byLargeSnapshot
+	afterPatience.minorityFailsAfter = 6500 * time.Millisecond // The follower has given up, and no election helps.
 	lateLoss := func(c catchUp) catchUp {
 		c.minorityFailsAfter = time.Second
 		return c
@@ -65,6 +67,7 @@ func TestMajorityKeepsGrantingAfterKnownFaults(t *testing.T) {
 		"reset after the entries that follow": {bySnapshot, messageFault{at: toLagger(entriesMessage, beforeResponse), effect: reset, afterSnapshot: true}},
 		"lost large snapshot":                 {byLargeSnapshot, messageFault{at: toLagger(snapshotMessage, beforeRequest), effect: loss}},
 		"lost response to a large snapshot":   {byLargeSnapshot, messageFault{at: toLagger(snapshotMessage, beforeResponse), effect: loss}},
+		"lost end of a large snapshot":        {afterPatience, messageFault{at: toLagger(snapshotMessage, withinRequest), effect: loss}},
 		"lost end of large entries":           {byLargeEntries, messageFault{at: toLagger(entriesMessage, withinRequest), skip: 1, effect: loss}},
 		"disk hangs under entries":            {lateLoss(byLargeEntries), messageFault{at: toLagger(entriesMessage, beforeRequest), effect: hang, disk: lagger, lasts: 62 * time.Second}},
 		"disk hangs under a snapshot":         {lateLoss(bySnapshot), messageFault{at: toLagger(snapshotMessage, beforeRequest), effect: hang, disk: lagger, lasts: 62 * time.Second}},
@@ -184,33 +187,39 @@ func (in *injector) arm(armed bool) (injected bool) {
 	return in.injected
 }
 
-func (in *injector) tap(p passage) (lose bool) {
+func (in *injector) tap(p passage) fate {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	if in.afterSnapshot && p.kind == snapshotMessage {
 		in.afterSnapshot = false
 	}
 	if !in.armed || in.afterSnapshot {
-		return false
+		return delivered
 	}
 	in.seen[p]++
 	if p != in.at || in.seen[p] != in.skip+1 {
-		return false
+		return delivered
 	}
 	in.injected = true
-	switch in.effect {
-	case hang:
+	if in.effect == hang {
 		heal := in.disks[in.disk].Hang()
 		time.AfterFunc(in.lasts, func() {
 			heal()
 			close(in.ended)
 		})
-		return false
-	case reset:
-		in.site.net.Reset(p.from, p.to)
+		return delivered
 	}
-	close(in.ended)
-	return true
+	defer close(in.ended)
+	return in.site.lose(p, in.effect)
+}
+
+// lose injects a loss or a reset at a passage.
+func (s *site) lose(p passage, effect faultEffect) fate {
+	if effect == loss {
+		return vanished
+	}
+	s.net.Reset(p.from, p.to)
+	return dropped
 }
 
 // A playResult describes one play of a catch-up.

@@ -3,8 +3,10 @@ package node_test
 import (
 	"bytes"
 	"context"
+	"errors"
 	"net"
 	"sync"
+	"time"
 
 	"github.com/hashicorp/go-msgpack/v2/codec"
 	"github.com/hashicorp/raft"
@@ -44,12 +46,20 @@ type passage struct {
 	stage    stage
 }
 
-// A tappedNetwork reports each passage on the connections that a host dials. If tap returns true,
-// the connection loses that message and all later ones, as TCP does after a lost segment.
+// A fate is what happens to a message.
+type fate int
+
+const (
+	delivered fate = iota
+	dropped        // with all later messages of its connection, although the sender learns of a reset
+	vanished       // likewise, and the sender does not even learn that the receiver has closed the connection
+)
+
+// A tappedNetwork asks tap for the fate of each passage on the connections that a host dials.
 type tappedNetwork struct {
 	node.Network
 	host string
-	tap  func(passage) (lose bool)
+	tap  func(passage) fate
 }
 
 func (n tappedNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {
@@ -58,17 +68,31 @@ func (n tappedNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) 
 		return nil, err
 	}
 	to, _, _ := net.SplitHostPort(addr)
-	return &tappedConn{Conn: conn, tap: n.tap, last: passage{from: n.host, to: to}}, nil
+	silence, _ := net.Pipe()
+	return &tappedConn{Conn: conn, silence: silence, tap: n.tap, last: passage{from: n.host, to: to}}, nil
 }
 
 type tappedConn struct {
 	net.Conn
-	tap func(passage) bool
+	silence net.Conn // its reads end only with the deadline or with Close
+	tap     func(passage) fate
 
 	mu   sync.Mutex
 	raft bool
 	last passage
-	lost bool
+	fate fate
+}
+
+func (c *tappedConn) SetDeadline(t time.Time) error {
+	return errors.Join(c.Conn.SetDeadline(t), c.silence.SetDeadline(t))
+}
+
+func (c *tappedConn) SetReadDeadline(t time.Time) error {
+	return errors.Join(c.Conn.SetReadDeadline(t), c.silence.SetReadDeadline(t))
+}
+
+func (c *tappedConn) Close() error {
+	return errors.Join(c.Conn.Close(), c.silence.Close())
 }
 
 func (c *tappedConn) Write(p []byte) (int, error) {
@@ -79,7 +103,7 @@ func (c *tappedConn) Write(p []byte) (int, error) {
 	} else if c.raft {
 		c.reach(withinRequest)
 	}
-	lost := c.lost
+	lost := c.fate != delivered
 	c.mu.Unlock()
 	if lost {
 		return len(p), nil
@@ -90,26 +114,28 @@ func (c *tappedConn) Write(p []byte) (int, error) {
 func (c *tappedConn) Read(p []byte) (int, error) {
 	for {
 		n, err := c.Conn.Read(p)
-		if err != nil {
-			return n, err
-		}
 		c.mu.Lock()
-		c.reach(beforeResponse)
-		lost := c.lost
+		if err == nil {
+			c.reach(beforeResponse)
+		}
+		now := c.fate
 		c.mu.Unlock()
-		if !lost {
-			return n, nil
+		switch {
+		case now == vanished:
+			return c.silence.Read(p)
+		case now == delivered || err != nil:
+			return n, err
 		}
 	}
 }
 
 // reach reports a stage of the current request once. The caller holds the lock.
 func (c *tappedConn) reach(s stage) {
-	if c.lost || c.last.stage == s {
+	if c.fate != delivered || c.last.stage == s {
 		return
 	}
 	c.last.stage = s
-	c.lost = c.tap(c.last)
+	c.fate = c.tap(c.last)
 }
 
 // classify returns the kind of the request that begins with p.

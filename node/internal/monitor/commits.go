@@ -74,12 +74,10 @@ func (w *commitWatch) check(status consensus.Status) {
 		replication := w.Peers.Get(s.ID).Replication
 		id, _ := identity.SplitServerID(s.ID)
 		warned[s.ID] = states[i] == stuck || w.warned[s.ID] && replication.Term == status.Term
-		newlyStuck := warned[s.ID] && !w.warned[s.ID]
-		if newlyStuck {
-			// One lost message would otherwise cost a large request's whole deadline, which can be minutes.
-			w.Raft.Abort(s.ID)
+		if states[i] == stuck && !replication.Aborted {
+			w.abort(s.ID)
 		}
-		if newlyStuck && w.SlowLeader() == "" {
+		if warned[s.ID] && !w.warned[s.ID] && w.SlowLeader() == "" {
 			w.Log.Warn("a follower responds to heartbeats but does not take log entries: check the MTU, firewalls and proxies between the nodes, and the follower's log",
 				"peer", id, "addr", string(s.Address), "received_bytes", replication.Received, "error", cmp.Or(replication.Err, errNotArriving))
 		}
@@ -100,6 +98,15 @@ func (w *commitWatch) check(status consensus.Status) {
 			"peers", strings.Join(failing, ","), "waited", waited.Round(time.Millisecond), "term", status.Term)
 		w.resignedTerm = status.Term
 		w.Raft.Resign(status.Term)
+	}
+}
+
+// abort ends a stuck follower's large request. One lost message would otherwise cost that request's
+// whole deadline, which can be minutes. Further attempts keep their deadline, which limits the traffic.
+func (m *Monitor) abort(server raft.ServerID) {
+	aborted := m.Raft.Abort(server)
+	if aborted {
+		m.Peers.Aborted(server)
 	}
 }
 

@@ -63,6 +63,7 @@ type Replication struct {
 	Sending  bool      // an attempt is in progress
 	Err      error     // of the latest attempt that failed
 	Received int64     // bytes of the current attempt, as last reported by the follower
+	Aborted  bool      // the leader has aborted one attempt
 	broken   int       // attempts that failed after a part had arrived
 }
 

@@ -222,7 +222,14 @@ func (t *Table) Absent(server raft.ServerID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	r := &t.entry(server).Replication
-	*r = Replication{Term: r.Term, Since: time.Now(), Sending: r.Sending}
+	*r = Replication{Term: r.Term, Since: time.Now(), Sending: r.Sending, Aborted: r.Aborted}
+}
+
+// Aborted records that the leader has aborted the current attempt.
+func (t *Table) Aborted(server raft.ServerID) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.entry(server).Replication.Aborted = true
 }
 
 // received records that bytes arrived on a connection that the peer opened.

@@ -33,8 +33,9 @@ type member struct {
 	transport *Transport
 	raft      atomic.Pointer[raft.Raft]
 	silenced  atomic.Bool
-	outdated  atomic.Int64 // how often a follower has refused its snapshot as outdated
-	rate      int          // bytes a second that each connection brings it, 0: as many as there are
+	outdated  atomic.Int64  // how often a follower has refused its snapshot as outdated
+	heard     atomic.Uint64 // the latest commit index that a leader has reported
+	rate      int           // bytes a second that each connection brings it, 0: as many as there are
 }
 
 // A cluster is a few members on a network in memory.
@@ -110,6 +111,7 @@ func (m *member) start() {
 			}
 			return r.AppliedIndex(), true
 		},
+		Heard:            func(_, commit uint64) { m.heard.Store(commit) },
 		SnapshotPatience: time.Second,
 		SnapshotOutdated: func() {
 			m.outdated.Add(1)

@@ -30,9 +30,13 @@ func TestFollowerCommitsOnlyToTheEndOfTheRequest(t *testing.T) {
 		if applied := follower.machine.len(); applied != 1 {
 			t.Fatalf("the follower has applied %d entries, want only the committed one", applied)
 		}
+		next.LeaderCommitIndex += 100
 		if !c.appendTo(follower, leader.id, next) {
 			t.Fatal("the new leader's entry was rejected")
 		}
 		c.settle(2)
+		if got := follower.heard.Load(); got != next.LeaderCommitIndex {
+			t.Errorf("the follower has heard of commit %d, want %d: it would consider itself current", got, next.LeaderCommitIndex)
+		}
 	})
 }

@@ -65,6 +65,12 @@ func (s *stream) Write(p []byte) (written int, err error) {
 	return written, err
 }
 
+// Read implements [net.Conn]. A response or an error ends the request.
+func (s *stream) Read(p []byte) (int, error) {
+	defer s.streams.carrying.CompareAndDelete(s.server, s)
+	return s.conn.Read(p)
+}
+
 // Extend leaves the large request to a server at least the given time from now.
 func (t *Transport) Extend(server raft.ServerID, d time.Duration) {
 	s, ok := t.streams.carrying.Load(server)
@@ -77,16 +83,18 @@ func (t *Transport) Extend(server raft.ServerID, d time.Duration) {
 	})
 }
 
-// Abort ends the large request to a server, so that Raft sends it again on another connection. It
-// spares a server that responds to no heartbeat, because that one is waiting for a snapshot's data,
-// and has its own limit for that.
-func (t *Transport) Abort(server raft.ServerID) {
+// Abort ends the large request to a server, and reports whether it did so. Raft then repeats the
+// request on another connection. Abort spares a server that responds to no heartbeat, because that
+// server is waiting for a snapshot's data, and has its own limit for that.
+func (t *Transport) Abort(server raft.ServerID) bool {
 	if b := t.unansweredBeat(server); b != nil && time.Since(b.since) >= t.config.TimeoutFor(server) {
-		return
+		return false
 	}
-	if s, ok := t.streams.carrying.Load(server); ok {
+	s, ok := t.streams.carrying.LoadAndDelete(server)
+	if ok {
 		_ = s.(*stream).Close()
 	}
+	return ok
 }
 
 // Receiving returns how many bytes have arrived of the requests whose rest this node is waiting for.

@@ -26,7 +26,7 @@ type streams struct {
 	dialled  sync.Map                      // has each raft.ServerID that Raft has dialled
 	draining atomic.Pointer[raft.ServerID] // must not be dialled now; see Transport.drop
 
-	carrying  sync.Map     // by raft.ServerID, the *stream of the latest request above chunkSize
+	carrying  sync.Map     // by raft.ServerID, the *stream of a request above chunkSize that awaits its response
 	receiving atomic.Int64 // see Transport.Receiving
 }
 
