@@ -36,8 +36,9 @@ func (b *valveBody) Read(p []byte) (int, error) { return b.valve.ReadBelow(b.Rea
 // middleware would not see the pattern of a copy.
 func rememberWriter(w http.ResponseWriter, r *http.Request) (forget func()) {
 	server, ok := r.Context().Value(http.ServerContextKey).(*http.Server)
-	// A forward reads a shorter body before it starts, unless middleware expands that body.
-	streams := r.ContentLength < 0 || r.ContentLength > mostKept || r.Header["Content-Encoding"] != nil
+	// A forward reads a shorter body before it starts, unless middleware expands that body, or the client waits
+	// for status 100.
+	streams := r.ContentLength < 0 || r.ContentLength > mostKept || r.Header["Content-Encoding"] != nil || r.Header["Expect"] != nil
 	// Under an h2c handler, every stream inherits this request's context, and must not set the shared connection's deadlines.
 	switchesToHTTP2 := r.Method == "PRI" || r.Header["Http2-Settings"] != nil
 	if !ok || switchesToHTTP2 || !streams && server.ReadTimeout <= 0 && server.WriteTimeout <= 0 {
@@ -56,19 +57,24 @@ func rememberWriter(w http.ResponseWriter, r *http.Request) (forget func()) {
 	}
 }
 
-// deadlineSetter returns a function that applies set to w, or else to the writer that w hides.
+// controlWriter applies use to w, or else to the writer that w hides.
+func controlWriter(w http.ResponseWriter, r *http.Request, use func(*http.ResponseController) error) error {
+	err := use(http.NewResponseController(w))
+	hidden, ok := r.Context().Value(hiddenWriterKey{}).(*hiddenWriter)
+	if !ok || !errors.Is(err, http.ErrNotSupported) {
+		return err
+	}
+	hidden.mu.Lock()
+	defer hidden.mu.Unlock()
+	if hidden.control == nil {
+		return err
+	}
+	return use(hidden.control)
+}
+
+// deadlineSetter returns a function that applies set through controlWriter.
 func deadlineSetter(w http.ResponseWriter, r *http.Request, set func(*http.ResponseController, time.Time) error) func(time.Time) error {
 	return func(t time.Time) error {
-		err := set(http.NewResponseController(w), t)
-		hidden, ok := r.Context().Value(hiddenWriterKey{}).(*hiddenWriter)
-		if !ok || !errors.Is(err, http.ErrNotSupported) {
-			return err
-		}
-		hidden.mu.Lock()
-		defer hidden.mu.Unlock()
-		if hidden.control == nil {
-			return err
-		}
-		return set(hidden.control, t)
+		return controlWriter(w, r, func(control *http.ResponseController) error { return set(control, t) })
 	}
 }

@@ -109,7 +109,7 @@ func echoLines(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-// With Expect on the hop, these requests hang on Go 1.27.
+// With Expect on the hop, these requests hang on Go 1.26.11 and newer.
 func TestResponseStartsWhileAnotherGoroutineReads(t *testing.T) {
 	limit := before(func(w http.ResponseWriter, r *http.Request) { r.Body = http.MaxBytesReader(w, r.Body, 1<<30) })
 	for name, c := range map[string]struct {

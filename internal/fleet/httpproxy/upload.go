@@ -2,8 +2,13 @@ package httpproxy
 
 import (
 	"context"
+	"go/version"
+	"io"
 	"net/http"
+	"reflect"
+	"runtime"
 	"slices"
+	"strings"
 	"time"
 
 	"example.com/tenure"
@@ -13,12 +18,33 @@ import (
 // A forward reads the request's body on another goroutine, and so does a wait without Fleet.Listener. If
 // middleware has wrapped the body, such a read runs that middleware's code, which may change the response's
 // header, or use a reader that returns to a pool after Handle. This file keeps those reads apart from the
-// handler and from the header, and ends them with the request.
+// handler and from the header, and ends them with the request. It also covers reads without middleware that
+// keep the server from sending the header.
 
-// guard makes the functions of this file cover a replay that reads through middleware.
-func (x *Exchange) guard(b *replay) {
-	b.valve = x.valve()
-	x.guarded = slices.Insert(x.guarded, 0, b) // A forward's replay may read from a wait's, so it must pause first.
+// headerWait limits the total time for which a forwarded response waits for reads that the valve cannot stop.
+const headerWait = time.Second
+
+// headerLocksBody is true if an HTTP/1 server needs the lock of a body with Expect: 100-continue to send the
+// response's header, even in full-duplex mode. A read holds that lock while it waits for the client.
+var headerLocksBody = isAtLeast(runtime.Version(), "go1.26.11")
+
+// isAtLeast compares a result of runtime.Version with a release. A development build counts as new.
+func isAtLeast(built, release string) bool {
+	built, _, _ = strings.Cut(built, " ") // The names of experiments may follow.
+	return !version.IsValid(built) || version.Compare(built, release) >= 0
+}
+
+// guard makes the functions of this file cover a replay of source, if its reads can disturb the response.
+func (x *Exchange) guard(b *replay, source io.Reader) {
+	kind := reflect.TypeOf(source)
+	b.wrapped = !fromServer(kind)
+	b.expects = kind.String() == expectReader || b.wrapped && x.arrived.ProtoMajor == 1 && first(x.arrived.Header, "Expect") != ""
+	if b.wrapped || b.expects { // For the latter, see attempt.pauseForHint.
+		b.valve = x.valve()
+	}
+	if b.wrapped || b.blocksHeader() {
+		x.guarded = slices.Insert(x.guarded, 0, b) // A forward's replay may read from a wait's, so it must pause first.
+	}
 }
 
 // valve returns the valve below all middleware, or nil. Fleet.Listener provides it for HTTP/1, and Fleet.Wrap
@@ -38,7 +64,7 @@ func (x *Exchange) valve() *link.Valve {
 func (x *Exchange) Ready() bool {
 	x.endWatch()
 	for _, b := range x.guarded {
-		if b.isRunning() {
+		if b.wrapped && b.isRunning() {
 			return false
 		}
 	}
@@ -54,33 +80,62 @@ func (x *Exchange) AwaitReady(ctx context.Context, deadline time.Time) error {
 	ctx, cancel := context.WithTimeout(ctx, max(time.Until(deadline), moment))
 	defer cancel()
 	for _, b := range x.guarded {
-		if !x.pause(ctx, b) {
+		if b.wrapped && !x.pause(ctx, b) {
 			return &tenure.UnavailableError{Key: x.Tenant, Reason: "a read of the request's body through middleware has not returned", Err: ctx.Err()}
 		}
 	}
 	return nil
 }
 
-// pauseUpload lets a forward use the response's header until resumeUpload. Without a valve it does nothing,
-// because a full-duplex client may send no more bytes until it has the header.
-func (x *Exchange) pauseUpload() {
-	for _, b := range x.guarded {
-		if b.valve != nil {
-			x.pause(context.Background(), b)
+// pauseUpload lets a forward use the response's header until resumeUpload. A full-duplex client may send no
+// more bytes until it has the header, so the wait for a read that the valve cannot stop is short, and without
+// a valve there is none. Only a read that blocks the header has to return first.
+func (a *attempt) pauseUpload() {
+	for _, b := range a.guarded {
+		if b.valve != nil && !b.blocksHeader() {
+			a.pauseBriefly(b)
+		}
+		if !b.blocksHeader() { // pauseBriefly may have changed this.
+			continue
+		}
+		paused := a.pause(a.ctx, b)
+		if !paused {
+			a.endUpload() // The attempt is cancelled, and must not wait for the client inside the server.
 		}
 	}
 }
 
+// pauseBriefly is like pause, but all its calls together wait for at most headerWait. Short waits do not count,
+// because a stream that cannot be flushed pauses for each of its writes, even behind an ordinary wrapper.
+func (a *attempt) pauseBriefly(b *replay) bool {
+	ctx, cancel := context.WithTimeout(context.Background(), headerWait-a.waited)
+	defer cancel()
+	began := time.Now()
+	paused := a.pause(ctx, b)
+	if waited := time.Since(began); waited > moment || !paused {
+		a.waited += waited
+	}
+	return paused
+}
+
 func (x *Exchange) pause(ctx context.Context, b *replay) bool {
-	if !b.pause(ctx) {
-		return false
-	}
+	paused := b.pause(ctx)
 	if b.result() == nil {
-		// A stopped read holds the lock of the server's body. The server would need that lock to send a header,
-		// if middleware removed Connection: close.
-		_ = http.NewResponseController(x.w).EnableFullDuplex()
+		// A pending read holds the lock of the server's body. The server would need that lock to send any
+		// header, if middleware removed Connection: close.
+		_ = controlWriter(x.w, x.arrived, (*http.ResponseController).EnableFullDuplex)
 	}
-	return true
+	return paused
+}
+
+// awaitUnwrappedRead precedes the header of a handler's stream. Ready has ignored a read without middleware,
+// and the server's own wait for that read could not be cancelled.
+func (x *Exchange) awaitUnwrappedRead(ctx context.Context) {
+	for _, b := range x.guarded {
+		if !b.wrapped && !b.awaitRead(ctx) {
+			x.endUpload()
+		}
+	}
 }
 
 func (x *Exchange) resumeUpload() {
@@ -89,7 +144,7 @@ func (x *Exchange) resumeUpload() {
 	}
 }
 
-// endUpload returns once no read is inside middleware, and allows no further one. If a read cannot be
+// endUpload returns once no guarded read is running, and allows no further one. If a read cannot be
 // interrupted, it ends with the client's next bytes.
 func (x *Exchange) endUpload() {
 	x.endWatch()

@@ -22,6 +22,9 @@ const (
 	slow     = `send=(trickle|stall|duplex)`
 )
 
+// newExpect matches the word "expect", but only with the versions of Go whose server locks such a body for a header.
+var newExpect = map[bool]string{true: `expect`, false: `nothing`}[headerLocksBody]
+
 // accepted lists every way in which a fleet may differ from one server. The reference has the same names and reasons.
 var accepted = []struct {
 	name, reason string
@@ -123,6 +126,15 @@ var accepted = []struct {
 		{`after`, slow + ` out=audit fleet=bare|via|wait=(move|later|crash)` + wraps},
 		{`end`, slow + ` ` + hides + ` fleet=(bare|nowrap) via|wait` + wraps},
 		{`end`, slow + ` out=(timeout|deadline) !proto ` + hides + forwards + wraps},
+	}},
+	{"A read on another goroutine delays a forwarded header", "The fleet cannot stop a read that middleware makes on a goroutine of its own. A stream waits up to 1 s for that read, and then starts during it. A 1xx response is dropped instead.", []pattern{
+		{`overlap: fleet "a read runs with a use of the header\.",`, `reads out=otel body` + forwards},
+	}},
+	{"With `Expect`, a pending read blocks the header", "This applies to HTTP/1 with Go 1.26.11 or newer, [also without middleware](#requests-that-can-hang). A stream waits for the client's next bytes, and a forwarded 1xx response is dropped after 1 s. Before a complete response, the read ends as it does with `Handle`.", []pattern{
+		{`end|flushed`, newExpect + ` !proto ` + slow + ` do=(flush|(write|rows|copy|file):(104857[567]|13107..)$) fleet=bare|via|wait=(move|later|crash)`},
+		{`hints: fleet ""`, newExpect + ` !proto send=(stall|duplex) do=status:103` + forwards},
+		{`after`, newExpect + ` !proto ` + slow + ` out=audit fleet=bare|via|wait=(move|later|crash)`},
+		{`end`, newExpect + ` !proto ` + slow + ` ` + hides + ` fleet=(bare|nowrap) via|wait`},
 	}},
 }
 

@@ -16,7 +16,10 @@ import (
 	"time"
 )
 
-const leaveAfter = 600 * time.Millisecond
+const (
+	leaveAfter = 600 * time.Millisecond
+	tireAfter  = 14 * time.Second // Every pause has ended by then.
+)
 
 func sleep(ctx context.Context, d time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, d)
@@ -31,6 +34,8 @@ func (w *world) request(addr string) {
 	defer w.left.Store(true)
 	if w.has("client=leaves") {
 		time.AfterFunc(leaveAfter, leave)
+	} else if w.has("client=tires") {
+		time.AfterFunc(tireAfter, leave)
 	}
 	responded, respond := context.WithCancel(ctx)
 	defer respond()
@@ -56,6 +61,9 @@ func (w *world) request(addr string) {
 	roundTrip, reuse := w.connect(ctx, addr, hint)
 	response, err := roundTrip(r)
 	respond()
+	if err == nil {
+		w.note("responded", time.Since(w.began))
+	}
 	var body []byte
 	if err == nil {
 		defer response.Body.Close()
@@ -168,12 +176,12 @@ func (w *world) attachBody(r *http.Request, invited, responded context.Context) 
 	if w.has("frame=trailer") {
 		r.Trailer = http.Header{"Digest": {"abc"}}
 	}
-	if w.has("expect=100") {
-		r.Header.Set("Expect", "100-continue")
+	if w.get("expect") != "" {
+		r.Header.Set("Expect", map[string]string{"100": "100-continue", "mixed": "100-Continue, other"}[w.get("expect")])
 	}
 	go func() {
 		defer in.Close()
-		if w.has("expect=100") {
+		if w.get("expect") != "" {
 			sleep(invited, 330*time.Millisecond) // Like curl, the client then sends its body anyway.
 		}
 		for i := range 8 {
@@ -185,6 +193,12 @@ func (w *world) attachBody(r *http.Request, invited, responded context.Context) 
 				piece = w.pauseUpload(r.Context(), 10700*time.Millisecond, in, piece)
 			case send == "duplex" && i == 4:
 				piece = w.pauseUpload(responded, 13700*time.Millisecond, in, piece)
+			case send == "half" && i == 4:
+				<-r.Context().Done()
+			}
+			if r.Context().Err() != nil { // A pause that the disconnect has ended must not release its bytes.
+				in.CloseWithError(context.Canceled)
+				return
 			}
 			in.Write(piece)
 		}

@@ -14,6 +14,7 @@ import (
 type layer struct {
 	http.Handler // the next handler
 	size         int
+	reads        string // the draw's word of that name, for middleware around Handle
 	note         func(field string, values ...any)
 }
 
@@ -26,10 +27,14 @@ func (w *world) chain(key string, reports bool, h http.Handler) http.Handler {
 			use = middleware[name+":#"]
 		}
 		if use == nil {
-			use = undrawn[name]
+			use = special[name]
+		}
+		var reads string
+		if key == "out" {
+			reads = w.get("reads")
 		}
 		h = http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
-			l := layer{next, size, w.note}
+			l := layer{next, size, reads, w.note}
 			if !reports || r.Method == http.MethodOptions {
 				l.note = func(string, ...any) {}
 			}
@@ -74,7 +79,9 @@ var middleware = map[string]func(layer, http.ResponseWriter, *http.Request){
 	},
 	"otel": func(l layer, w http.ResponseWriter, r *http.Request) { // Tracing wraps both directions to count bytes.
 		if r.Body != http.NoBody {
-			r = withBody(r, r.Body.Read)
+			read, stop := readerOf(l.reads, w, r)
+			defer stop()
+			r = withBody(r, read)
 		}
 		l.ServeHTTP(&logWriter{ResponseWriter: w}, r)
 	},
@@ -125,8 +132,23 @@ var middleware = map[string]func(layer, http.ResponseWriter, *http.Request){
 	},
 }
 
-// undrawn has the middleware that only examples use.
-var undrawn = map[string]func(layer, http.ResponseWriter, *http.Request){
+// special has the middleware that is not drawn with the rest. Only examples use most of it.
+var special = map[string]func(layer, http.ResponseWriter, *http.Request){
+	"readby": func(l layer, w http.ResponseWriter, r *http.Request) { // Its size is in milliseconds.
+		http.NewResponseController(w).SetReadDeadline(time.Now().Add(time.Duration(l.size) * time.Millisecond))
+		l.ServeHTTP(w, r)
+	},
+	"keepalive": func(l layer, w http.ResponseWriter, r *http.Request) { // It leaves the hop alone.
+		if r.Header["Tenure-Fleet-Passed-By"] == nil {
+			w = keepAliveWriter{w}
+		}
+		l.ServeHTTP(w, r)
+	},
+	"noexpect": func(l layer, w http.ResponseWriter, r *http.Request) { // A proxy removes such headers.
+		r = r.Clone(r.Context())
+		r.Header.Del("Expect")
+		l.ServeHTTP(w, r)
+	},
 	"deadlines": func(l layer, w http.ResponseWriter, r *http.Request) { // Its size is in milliseconds.
 		deadline := time.Now().Add(time.Duration(l.size) * time.Millisecond)
 		http.NewResponseController(w).SetReadDeadline(deadline)
@@ -197,6 +219,16 @@ func (l *logWriter) WriteHeader(status int) {
 func (l *logWriter) Write(p []byte) (int, error) {
 	l.status = max(l.status, http.StatusOK)
 	return l.ResponseWriter.Write(p)
+}
+
+// A keepAliveWriter removes Connection: close.
+type keepAliveWriter struct{ http.ResponseWriter }
+
+func (k keepAliveWriter) Unwrap() http.ResponseWriter { return k.ResponseWriter }
+
+func (k keepAliveWriter) WriteHeader(status int) {
+	k.Header().Del("Connection")
+	k.ResponseWriter.WriteHeader(status)
 }
 
 // A gzipWriter compresses a response whose status is 200, unless that has an encoding already.

@@ -39,8 +39,9 @@ type world struct {
 }
 
 type result struct {
-	seen  map[string]string
-	pause time.Duration // The tenant was unavailable for this long.
+	seen     map[string]string
+	pause    time.Duration // The tenant was unavailable for this long.
+	returned time.Duration // The last handler or middleware returned at this time.
 }
 
 func (w *world) note(field string, values ...any) {
@@ -97,7 +98,7 @@ func play(t *testing.T, d draw, start func(*world) string) (got result) {
 		}
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		got = result{maps.Clone(w.seen), w.pause}
+		got = result{maps.Clone(w.seen), w.pause, w.returned}
 	})
 	finished = true
 	return got
@@ -119,8 +120,15 @@ func (w *world) counted(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
 		w.active.Add(1)
 		defer w.active.Add(-1)
+		defer w.noteReturn()
 		h.ServeHTTP(rw, r)
 	})
+}
+
+func (w *world) noteReturn() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.returned = time.Since(w.began)
 }
 
 // serve starts a server, with port 443 for the client and port 80 for replicas. Its timeouts are extended by pause.
