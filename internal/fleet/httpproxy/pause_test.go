@@ -21,7 +21,7 @@ func TestOnlyLongPausesUseUpTheHeadersWait(t *testing.T) {
 			defer time.Sleep(length)
 			defer b.resume()
 			began := time.Now()
-			return a.pauseBriefly(b), time.Since(began)
+			return a.pauseBriefly(t.Context(), b), time.Since(began)
 		}
 		for i := range 100 {
 			if paused, _ := pauseDuringRead(40 * time.Millisecond); !paused {

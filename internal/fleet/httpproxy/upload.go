@@ -93,7 +93,7 @@ func (x *Exchange) AwaitReady(ctx context.Context, deadline time.Time) error {
 func (a *attempt) pauseUpload() {
 	for _, b := range a.guarded {
 		if b.valve != nil && !b.blocksHeader() {
-			a.pauseBriefly(b)
+			a.pauseBriefly(context.Background(), b)
 		}
 		if !b.blocksHeader() { // pauseBriefly may have changed this.
 			continue
@@ -107,8 +107,8 @@ func (a *attempt) pauseUpload() {
 
 // pauseBriefly is like pause, but all its calls together wait for at most headerWait. Short waits do not count,
 // because a stream that cannot be flushed pauses for each of its writes, even behind an ordinary wrapper.
-func (a *attempt) pauseBriefly(b *replay) bool {
-	ctx, cancel := context.WithTimeout(context.Background(), headerWait-a.waited)
+func (a *attempt) pauseBriefly(ctx context.Context, b *replay) bool {
+	ctx, cancel := context.WithTimeout(ctx, headerWait-a.waited)
 	defer cancel()
 	began := time.Now()
 	paused := a.pause(ctx, b)
