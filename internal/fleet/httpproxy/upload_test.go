@@ -82,3 +82,22 @@ func TestRoomLimitsWhatIsReadAhead(t *testing.T) {
 		})
 	}
 }
+
+// A server of Go 1.27 closes a body with Expect if the header precedes the first read, and a failed read breaks the hop.
+func TestStreamThatIgnoresAnExpectedBody(t *testing.T) {
+	s := newService(t)
+	s.handshake = true
+	s.routes = func(at *replica) http.Handler {
+		return at.Handle(ann, func(w http.ResponseWriter, _ *http.Request, _ string) error {
+			w.WriteHeader(http.StatusForbidden)
+			w.(http.Flusher).Flush()
+			time.Sleep(2 * time.Millisecond)
+			_, err := io.WriteString(w, "no")
+			return err
+		})
+	}
+	_, entry := s.start()
+	for i := 0; i < 100 && !t.Failed(); i++ {
+		s.want(s.send("PUT", entry.url(), "data", "Expect", "100-continue"), "403 no")
+	}
+}
