@@ -15,6 +15,9 @@ func TestServerTypesAreRecognized(t *testing.T) {
 			if !fromServer(reflect.TypeOf(w)) || !fromServer(reflect.TypeOf(r.Body)) {
 				t.Errorf("%s: %T or %T is taken for middleware", r.Proto, w, r.Body)
 			}
+			if name := UnknownType(w, r); name != "" {
+				t.Errorf("%s: %s would cause a warning", r.Proto, name)
+			}
 		}))
 		server.EnableHTTP2 = http2
 		server.StartTLS()

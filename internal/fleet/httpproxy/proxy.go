@@ -66,6 +66,7 @@ type Proxy struct {
 	Moves     func(tenant string) bool           // reports whether a tenant is changing its owner
 
 	BypassWarning sync.Once // see Exchange.Bypassed
+	TypeWarning   sync.Once // see UnknownType
 
 	stallTimers sync.Pool // The pool holds *stallTimer values.
 

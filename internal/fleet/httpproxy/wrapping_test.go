@@ -7,7 +7,9 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"example.com/tenure/internal/fleet/httpproxy"
@@ -49,4 +51,34 @@ func TestWrapLeavesTheContextOfAnH2CConnectionAlone(t *testing.T) {
 			}
 		})).ServeHTTP(httptest.NewRecorder(), r)
 	}
+}
+
+func TestWrapWarnsOnceAboutAnUnknownType(t *testing.T) {
+	inRollout(t, "HTTP1", func(w http.ResponseWriter, _ *http.Request, at string) { io.WriteString(w, at) }, func(s *rollout) {
+		const warning = "a type that the fleet does not know"
+		ctx := context.WithValue(s.Context(), http.ServerContextKey, new(http.Server))
+		wrapped := s.old.Wrap(http.NotFoundHandler())
+		request := func(h http.Handler, body io.ReadCloser) {
+			r := httptest.NewRequestWithContext(ctx, http.MethodPut, "/", nil)
+			r.Body = body
+			h.ServeHTTP(httptest.NewRecorder(), r)
+		}
+		for _, body := range []io.ReadCloser{nil, http.NoBody, io.NopCloser(strings.NewReader("a"))} {
+			request(wrapped, body)
+			request(http.TimeoutHandler(http.MaxBytesHandler(wrapped, 10), time.Minute, ""), body)
+		}
+		synctest.Wait()
+		if s.log.count(warning) != 0 {
+			s.Error("middleware has caused the warning")
+		}
+		// No server uses the type of a client's response body, so it stands for a renamed type.
+		response := must(s.client.Get(s.old.url()))
+		defer response.Body.Close()
+		request(wrapped, response.Body)
+		request(wrapped, response.Body)
+		synctest.Wait()
+		if n := s.log.count(warning); n != 1 {
+			s.Errorf("%T has caused %d warnings, want 1", response.Body, n)
+		}
+	})
 }
