@@ -22,8 +22,13 @@ const (
 	slow     = `send=(trickle|stall|duplex)`
 )
 
-// newExpect matches the word "expect", but only with the versions of Go whose server locks such a body for a header.
-var newExpect = map[bool]string{true: `expect`, false: `nothing`}[headerLocksBody]
+// expectSince returns an expression for the word "expect", which matches nothing before a release of Go.
+func expectSince(release string) string {
+	if !isSince(release) {
+		return `never`
+	}
+	return `expect`
+}
 
 // accepted lists every way in which a fleet may differ from one server. The reference has the same names and reasons.
 var accepted = []struct {
@@ -40,14 +45,21 @@ var accepted = []struct {
 		{`status: fleet "503"`, `send=(stall|duplex) !frame wait=move` + wraps},
 		{`end`, `do=close ` + slow + forwards},
 		{`start|runs: fleet "", plain "run"`, slow + ` !frame body=\d{1,4}$` + forwards},
+		{`start: fleet "1s", plain "0s"`, `encoding send=(stall|duplex) body=[12]$` + wraps + forwards},
+	}},
+	{"A buffered upload can take 6 s longer", "That needs a body of unknown length and over 512 KiB, middleware that buffers it, and later middleware that wraps it. The sender then waits in vain for the owner to ask for the rest. Buffer last, or send `Content-Length`. A `ReadTimeout` of under 6 s fails such an upload.", []pattern{
+		{`start`, `out=signature frame body=(52428[789]|104857[567]|13107..)$` + wraps + forwards},
+		{`runs: fleet "", plain "run"`, `out=signature server=readtimeout frame body=(52428[789]|104857[567]|13107..)$` + wraps + forwards},
 	}},
 	{"A forward can decompress a body twice", "That needs middleware that decompresses the body and keeps `Content-Encoding: gzip`, and later middleware that wraps the body again. The upload must also be chunked or over 1 MiB, and contain a gzip file or yield no bytes for 1 s. Decompress last, or inside `Handle`.", []pattern{
 		{`read|start|runs|status`, `out=inflate encoding=gzfile frame|body=(104857[567]|13107..)$ out=(otel|maxbytes|fragile|signature)` + forwards},
 		{`runs: fleet "", plain "run"`, `out=inflate encoding=gz frame out=(otel|maxbytes|fragile) ` + slow + forwards},
+		{`runs: fleet "", plain "run"`, `out=inflate encoding=gzfile frame send=(stall|duplex) client=leaves` + forwards},
 	}},
-	{"Status 100 comes early", "A forward needs the body before the handler reads it. So does a waiting request without `Fleet.Listener`, after 250 ms.", []pattern{
+	{"Status 100 comes early", "A forward needs the body before the handler reads it. So does a waiting request without `Fleet.Listener`, after 250 ms. A handler's read after its status still sends it, because that status is buffered.", []pattern{
 		{`continue: fleet "100", plain ""`, `expect` + forwards},
 		{`continue: fleet "100", plain ""`, `expect fleet=bare wait`},
+		{`continue: fleet "100", plain ""`, `expect do=duplex do=status do=read`},
 	}},
 	{"A broken hop becomes 503", "The forwarding replica cannot know why the owner has closed the connection. It sends a read once more.", []pattern{
 		{`status: fleet "503", plain "broken"`, `do=panic|(in|out)=fragile|server=writetimeout` + forwards},
@@ -63,6 +75,23 @@ var accepted = []struct {
 		{`runs: fleet "run", plain ""`, `server=readtimeout send=(stall|duplex) in=signature via|wait`},
 		{`status: (fleet "503"|fleet "\d+", plain "503")|header|log`, `server=readtimeout (in|out)=timeout via|wait`},
 		{`body: fleet "11 bytes`, `server=readtimeout proto=2 do=work do=read` + forwards},
+		{`read: fleet "failed, too large: true", plain "failed`, `server=readtimeout (in|out)=maxbytes do=work:16100 via|wait`},
+		{`status: fleet "422", plain "\d+"`, `server=readtimeout do=work:16100 do=read body` + forwards},
+		{`status: fleet "(422|503)", plain "\d+"`, `server=readtimeout fleet=bare wait do=read proto=2|out=hide|via`},
+		{`status: fleet "422", plain "\d+"`, `server=readtimeout proto=2 wait=(open|queue) do=work do=read`},
+		{`status: fleet "broken", plain "422"`, `server=readtimeout (in|out)=fragile do=work:16100 do=read via|wait`},
+		{`read: fleet "", plain "failed`, `server=readtimeout (in|out)=timeout do=work:16100 via|wait`},
+		{`status: fleet "broken", plain "\d+"`, `server=writetimeout fleet=bare wait=open send=trickle out=signature`},
+		{`status: fleet "broken", plain "\d+"`, `server=readtimeout do=close send=(stall|duplex) reads=ahead` + forwards},
+	}},
+	{"A read deadline of middleware acts on the fleet's reads", "If it passes, a forward that still reads the body fails with 400, and a wait without `Fleet.Listener` ends. After the end of the body, an HTTP/1 server cancels the request instead, which ends a wait or a forward. The deadline starts again on the owner, a server's `ReadTimeout` replaces it after a long wait, and bytes that were read ahead stay readable. Set the deadline inside `Handle`.", []pattern{
+		{`status: fleet "(400|503|broken)"|runs: fleet "", plain "run"`, `readby send=stall` + forwards},
+		{`runs: fleet "", plain "run"`, `readby fleet=bare !proto wait`},
+		{`status: fleet "(\d+|broken)", plain "422"|read: .*plain "failed, too large: false"`, `readby wait do=read:|(in|out)=(maxbytes|fragile)`},
+		{`after`, `readby proto=2 (in|out)=audit` + forwards},
+		{`end`, `readby server=readtimeout wait`},
+		{`runs: fleet "", plain "run"`, `readby encoding=gzfile out=inflate wait`},
+		{`continue: fleet "", plain "100"`, `readby expect wait` + forwards},
 	}},
 	{"A stream does not wait for an unread body", "Over HTTP/1, the replica closes the connection after the response instead.", []pattern{
 		{`flushed|status: fleet "\d+", plain "broken"`, slow + ` !proto do=(flush|(write|rows|copy|file):(104857[567]|13107..)$)`},
@@ -81,6 +110,7 @@ var accepted = []struct {
 		{`runs: fleet "run", plain ""`, `encoding client=leaves wait !proto body=104857[56]$`},
 		{`runs: fleet "run", plain ""`, `frame=trailer|out=(maxbytes|fragile) client=leaves wait fleet=bare`},
 		{`runs: fleet "run", plain ""`, `fleet=bare client=leaves wait via expect|out=(hide|timeout|signature)`},
+		{`runs: fleet "run", plain ""`, `client=leaves wait proto=2 body=(1048577|13107..)$` + forwards},
 	}},
 	{"The response is buffered", "Until a part has been sent, a status that follows a `Write` still counts, and a panic drops what the handler has written. Over HTTP/2, the response to `HEAD` ends with the handler, and not at its first large `Write`.", []pattern{
 		{`status: fleet "500", plain "200"`, `do=error do=(write|rows|copy)`},
@@ -88,17 +118,21 @@ var accepted = []struct {
 		{`status: fleet "(broken|503)", plain "\d+"`, `do=panic method=HEAD do=(write|rows|copy)`},
 		{`header: fleet [^"]*"map.*nosniff`, `in=fragile out=recover do=(header|type|unset)`},
 		{`end|after`, `method=HEAD proto=2 do=(write|rows|copy|file)`},
+		{`flushed: fleet "0", plain ""`, `method=HEAD proto=2 do=flush do=(write|rows|copy|file)`},
 	}},
 	{"The handler has the fleet's writer", "It ignores a status that follows a `Flush`. An `http.MaxBytesReader` inside `Handle` cannot close the connection, so its response can wait for the rest of the body.", []pattern{
 		{`log: fleet "0|header|status: fleet "200", plain "500"`, `do=flush do=(error|panic) (in|out)=(log|compress|recover)`},
 		{`end|read: fleet "failed`, `in=maxbytes do=read ` + slow},
+		{`status: fleet "(broken|503)", plain "422"`, `in=maxbytes do=read server=writetimeout send=(stall|duplex)`},
 	}},
-	{"A response's framing can change", "A buffered or forwarded response may gain or lose `Content-Length`, and with it a trailer. The trailer of an empty body can arrive as a header.", []pattern{
+	{"A response's framing can change", "A buffered or forwarded response may gain or lose `Content-Length`, and with it a trailer. The trailer of an empty body can arrive as a header. Only the forwarding replica compresses, so an error that middleware appends after a panic does not corrupt the stream.", []pattern{
 		{`length|trailer: fleet "map\[Late:\[2`, `do=(trailer|declare)`},
 		{`trailer`, `do=file proto=2|out=compress do=(declare|trailer)` + forwards},
 		{`header: fleet "map\[.*Sum:\[1\]`, `do=declare do=(write|rows|copy):0$`},
 		{`length|flushed`, `method=HEAD proto=2` + forwards},
 		{`length: fleet "0", plain "-1"`, `do=flush proto=2` + forwards},
+		{`status: fleet "200", plain "broken"`, `do=panic out=recover out=compress do=flush` + forwards},
+		{`length: fleet "0", plain "-1"`, `do=flush wait=later do=work:16100`},
 	}},
 	{"The hop uses HTTP/1", "A client of HTTP/2 therefore loses the `Content-Type` of a 304, and whatever follows the header of a response without a body. Its response can wait for an unread body, and the timeouts of the owner act as they do over HTTP/1.", []pattern{
 		{`header|trailer`, `do=status:[23]04 proto=2 do=(type|declare|trailer)` + forwards},
@@ -108,10 +142,11 @@ var accepted = []struct {
 		{`status: fleet "503"|runs: fleet "run", plain ""`, `server=writetimeout proto=2 send=(stall|duplex)` + forwards},
 		{`end|flushed`, slow + ` proto=2` + forwards},
 	}},
-	{"Middleware without `Unwrap` hides the server", "A `Flush` fails but fixes the status, `SetReadDeadline` can report success after a wait, and a forward can lose trailers. Without `Fleet.Wrap`, the fleet cannot extend timeouts either.", []pattern{
+	{"Middleware without `Unwrap` hides the server", "A `Flush` fails but fixes the status, `SetReadDeadline` can report success after a wait, and a forward can lose trailers. If middleware also recovers from panics, an aborted stream can look complete. Without `Fleet.Wrap`, the fleet cannot extend timeouts either.", []pattern{
 		{`status: fleet "200", plain "500"`, `do=flush do=error ` + hides},
 		{`calls: fleet "[^"]*readby <nil>`, `do=readby wait ` + hides},
 		{`trailer`, `do=(trailer|declare) ` + hides + forwards},
+		{`body`, `out=recover out=hide out=(maxbytes|fragile) do=(write|rows|copy|file):(104857[567]|13107..)$` + forwards},
 		{`runs: fleet ""|status: fleet "(broken|400)"`, `server fleet=(bare|nowrap) ` + hides + ` via|wait`},
 	}},
 	{"A pending read delays the handler", "Without `Fleet.Listener`, or over HTTP/2 without `Fleet.Wrap`, the fleet cannot stop a [read through middleware](#wrapped-bodies). The request waits for the client's next bytes, and gets 503 (`not applied`) at its usual limit.", []pattern{
@@ -127,14 +162,23 @@ var accepted = []struct {
 		{`end`, slow + ` ` + hides + ` fleet=(bare|nowrap) via|wait` + wraps},
 		{`end`, slow + ` out=(timeout|deadline) !proto ` + hides + forwards + wraps},
 	}},
-	{"A read on another goroutine delays a forwarded header", "The fleet cannot stop a read that middleware makes on a goroutine of its own. A stream waits up to 1 s for that read, and then starts during it. A 1xx response is dropped instead.", []pattern{
+	{"A read on another goroutine delays a request", "The fleet cannot stop a read that middleware makes on a goroutine of its own. A stream waits up to 1 s for that read, and then starts during it. A 1xx response is dropped instead. If the replica has to run the handler itself, the request waits for the client's next bytes.", []pattern{
+		{`start|runs: fleet "", plain "run"`, `reads out=otel ` + slow + ` wait=(move|later|crash)`},
 		{`overlap: fleet "a read runs with a use of the header\.",`, `reads out=otel body` + forwards},
+		{`hints: fleet ""`, `reads out=otel send=(stall|duplex) do=status:103` + forwards},
+		{`end: fleet "\d(\.\d+)?s"|flushed`, `reads out=otel ` + slow + ` do=(flush|(write|rows|copy|file):(104857[567]|13107..)$)` + forwards},
+	}},
+	{"With `Expect`, Go 1.27 gives up an unread body", "Its server stops asking for the body once the handler has set a status or closed the body. The fleet buffers that status, and an owner has already asked, so the body stays readable, and closing it waits for its end. Behind middleware without `Unwrap`, a forwarded stream that starts before the first read is aborted.", []pattern{
+		{`status: fleet "(503|broken)", plain "\d+"`, expectSince("go1.27") + ` server do=close ` + slow + forwards},
+		{`body: .*bad upload|read: .*plain "failed`, expectSince("go1.27") + ` do=duplex do=(status|write|rows|copy) do=read`},
+		{`status: fleet "broken"`, expectSince("go1.27") + ` ` + hides + ` do=(write|rows|copy|file):(104857[567]|13107..)$` + forwards},
 	}},
 	{"With `Expect`, a pending read blocks the header", "This applies to HTTP/1 with Go 1.26.11 or newer, [also without middleware](#requests-that-can-hang). A stream waits for the client's next bytes, and a forwarded 1xx response is dropped after 1 s. Before a complete response, the read ends as it does with `Handle`.", []pattern{
-		{`end|flushed`, newExpect + ` !proto ` + slow + ` do=(flush|(write|rows|copy|file):(104857[567]|13107..)$) fleet=bare|via|wait=(move|later|crash)`},
-		{`hints: fleet ""`, newExpect + ` !proto send=(stall|duplex) do=status:103` + forwards},
-		{`after`, newExpect + ` !proto ` + slow + ` out=audit fleet=bare|via|wait=(move|later|crash)`},
-		{`end`, newExpect + ` !proto ` + slow + ` ` + hides + ` fleet=(bare|nowrap) via|wait`},
+		{`end|flushed`, expectSince(lockingGo) + ` !proto ` + slow + ` do=(flush|(write|rows|copy|file):(104857[567]|13107..)$) fleet=bare|via|wait=(move|later|crash)`},
+		{`hints: fleet ""`, expectSince(lockingGo) + ` !proto ` + slow + ` do=status:103` + forwards},
+		{`after`, expectSince(lockingGo) + ` !proto ` + slow + ` out=audit fleet=bare|via|wait=(move|later|crash)`},
+		{`end`, expectSince(lockingGo) + ` !proto ` + slow + ` ` + hides + ` fleet=(bare|nowrap) via|wait`},
+		{`end`, expectSince(lockingGo) + ` !proto ` + slow + ` out=(timeout|deadline) ` + hides + forwards},
 	}},
 }
 

@@ -20,6 +20,8 @@ import (
 //	send      the pace of the upload
 //	client    what else the client does
 //	out, in   middleware around Handle and inside it, the outermost first
+//	reads     how out=otel reads the body: on another goroutine, or also ahead of its caller
+//	readby    a read deadline, which the outermost middleware sets without a write deadline
 //	do        the steps of the handler
 type draw []string
 
@@ -39,6 +41,9 @@ func (d draw) String() string        { return strings.Join(d, " ") }
 
 // uses reports whether some middleware runs, around Handle or inside it.
 func (d draw) uses(name string) bool { return d.has("out="+name) || d.has("in="+name) }
+
+// stalls reports whether the client stalls in the middle of a body.
+func (d draw) stalls() bool { return d.has("send=stall") && d.get("body") != "" && !d.has("body=0") }
 
 // with adds words. They replace the words of the same key, except for middleware and the handler's steps.
 func (d draw) with(words draw) draw {
@@ -94,5 +99,11 @@ func newDraw(seed uint64) (d draw) {
 	add(1, 50, "do", "status:201", "status:201", "status:204", "status:302", "status:304", "status:404", "status:500")
 	add(3, 45, "do", "write:#", "write:#", "rows:#", "copy:#", "file:#", "flush", "flush", "read", "work:2100")
 	add(1, 25, "do", "trailer", "trailer", "header", "error", "panic")
+	if d.has("out=otel") {
+		add(1, 60, "reads", "goroutine", "ahead")
+	}
+	if d.stalls() {
+		add(1, 50, "readby", "300ms", "300ms", "8s")
+	}
 	return d
 }

@@ -1,6 +1,9 @@
 package differential_test
 
-import "testing"
+import (
+	"strings"
+	"testing"
+)
 
 // These draws must be equal, although a pattern of the accepted list may match a difference in them.
 var examples = map[string][]string{
@@ -26,6 +29,10 @@ var examples = map[string][]string{
 		"wait=move via=heir proto=2 body=2000 frame=chunked send=duplex out=otel do=duplex do=flush do=read",
 		"wait=move via=heir body=2000 frame=chunked send=duplex out=otel do=flush",
 		"wait=open fleet=bare body=2000 send=trickle out=otel do=read",
+		"wait=move via=heir body=2000 frame=chunked send=trickle out=otel reads=goroutine do=work:2100 do=read",
+		// Another goroutine waits for the client while the last read is still inside the middleware.
+		"wait=move via=heir body=2000 frame=chunked out=verify:7500 do=work:2100",
+		"wait=move via=heir body=2000 frame=chunked out=otel reads=ahead out=verify:7500 do=work:2100",
 	},
 	"a panic in a read ends only its request": {
 		"wait=open body=30000 out=fragile do=read",
@@ -64,6 +71,8 @@ var examples = map[string][]string{
 		"wait=open server=writetimeout out=deadlines:60000 do=work:16100 do=status:201",
 		"wait=open server=readtimeout body=2000 send=stall out=deadlines:60000 do=read",
 		"wait=open body=2000 send=stall out=deadlines:300 do=read",
+		"wait=open body=2000 send=stall readby=300ms do=read",
+		"wait=open body=2000 send=stall readby=8s do=read",
 		"wait=open server=readtimeout body=2000 send=stall out=otel do=read",
 		"wait=open server=readtimeout body=2000 out=signature do=work:16100 do=query",
 	},
@@ -94,6 +103,14 @@ func TestOuterMiddlewareKeepsItsEncodingAndDeadlines(t *testing.T) {
 		for _, wait := range []string{"wait=open ", "wait=queue "} {
 			wantEqual(t, server+wait+"server=writetimeout out=deadlines:60000 do=work:16100 do=status:201")
 			wantEqual(t, server+wait+"server=readtimeout body=2000 send=stall out=deadlines:60000 do=read")
+		}
+	}
+}
+
+func TestAbandonedWriteLogsNoWarning(t *testing.T) {
+	for _, words := range examples["an abandoned write does not start"] {
+		if text := play(t, strings.Fields(words), (*world).startFleet).seen["warnings"]; text != "" {
+			t.Errorf("-draw '%s': %s", words, text)
 		}
 	}
 }

@@ -94,8 +94,12 @@ func (w *world) join(name string, cluster fleet.Cluster, via string) (*fleet.Fle
 		}
 		return newQueuedConn(w.t.Context(), conn), nil
 	}
+	logger := hclog.NewNullLogger()
+	if name == via && w.has("client=leaves") {
+		logger = hclog.New(&hclog.LoggerOptions{Level: hclog.Warn, Output: warningLog{w}})
+	}
 	cfg := fleet.Config[int]{
-		Name: "svc", Cluster: cluster, Replica: name, Addr: name + ":80", Clock: tenure.MonotonicClock(), Logger: hclog.NewNullLogger(),
+		Name: "svc", Cluster: cluster, Replica: name, Addr: name + ":80", Clock: tenure.MonotonicClock(), Logger: logger,
 		Transport: &http.Transport{DialContext: dial}, Tenants: fleet.OnDemand(fleet.Demand{Idle: time.Hour}),
 		Open: func(context.Context, string, *holder.Lease) (int, error) {
 			if w.has("wait=open") {
@@ -140,4 +144,14 @@ func (w *world) endPause() {
 	if !w.has("wait=later") {
 		w.pause = max(time.Since(w.began), 0)
 	}
+}
+
+// A warningLog notes what a replica logs after the client has left.
+type warningLog struct{ world *world }
+
+func (l warningLog) Write(line []byte) (int, error) {
+	if time.Since(l.world.began) >= leaveAfter {
+		l.world.note("warnings", string(line))
+	}
+	return len(line), nil
 }

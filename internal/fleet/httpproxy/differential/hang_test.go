@@ -8,10 +8,14 @@ import (
 	"time"
 )
 
-// headerLocksBody reports whether this version of net/http needs the lock of a body with Expect to send a header.
-var headerLocksBody = !version.IsValid(goVersion) || version.Compare(goVersion, "go1.26.11") >= 0
+// Since lockingGo, net/http needs the lock of a body with Expect to send a header.
+const lockingGo = "go1.26.11"
 
-var goVersion = strings.Fields(runtime.Version())[0]
+// isSince reports whether the test was built with a release of Go or a later one.
+func isSince(release string) bool {
+	built := strings.Fields(runtime.Version())[0]
+	return !version.IsValid(built) || version.Compare(built, release) >= 0
+}
 
 // combine returns every draw that has one choice from each list. With -short, it returns only some of them.
 func combine(lists ...[]string) (draws []draw) {
@@ -63,7 +67,7 @@ func TestRequestEndsOnceItsClientHasLeft(t *testing.T) {
 // The client sends half of its body, and no more.
 func TestHeaderWaitsAtMostOneSecond(t *testing.T) {
 	requests := []string{"", "proto=2"}
-	if !headerLocksBody {
+	if !isSince(lockingGo) {
 		requests = append(requests, "expect=100")
 	}
 	for _, d := range combine([]string{"via=other body=2000 frame=chunked send=half client=tires"}, servers, requests, wrappers, responses[:3]) {
@@ -103,5 +107,13 @@ func TestRemovedConnectionClose(t *testing.T) {
 	for _, writer := range []string{"", "out=hide"} {
 		wantResponseBy(t, strings.Fields("via=other body=2000 frame=chunked send=half client=tires out=keepalive "+writer+
 			" out=otel do=work:100 do=write:1310720"), lateness)
+	}
+}
+
+// The attempt waits for a 1xx response that is being relayed, so the cancellation must end that response's pause.
+func TestClientLeavesDuringAHint(t *testing.T) {
+	d := strings.Fields("via=other body=2000 frame=chunked send=half client=leaves out=otel reads=goroutine do=work:100 do=status:103 do=read")
+	if got := play(t, d, (*world).startFleet); got.returned > leaveAfter+100*time.Millisecond {
+		t.Errorf("the request has ended at %v, and its client has left at %v", got.returned, leaveAfter)
 	}
 }

@@ -27,7 +27,7 @@ func (w *world) chain(key string, reports bool, h http.Handler) http.Handler {
 			use = middleware[name+":#"]
 		}
 		if use == nil {
-			use = special[name]
+			use = undrawn[name]
 		}
 		var reads string
 		if key == "out" {
@@ -42,6 +42,19 @@ func (w *world) chain(key string, reports bool, h http.Handler) http.Handler {
 		})
 	}
 	return h
+}
+
+// withReadDeadline applies the word "readby". A read deadline can cancel the request's context on a plain server
+// too. The word therefore has no effect if the body ends in time, or if a TimeoutHandler would react to that.
+func (w *world) withReadDeadline(next http.Handler) http.Handler {
+	limit, err := time.ParseDuration(w.get("readby"))
+	if err != nil || !w.stalls() || w.uses("timeout") {
+		return next
+	}
+	return http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
+		http.NewResponseController(rw).SetReadDeadline(time.Now().Add(limit))
+		next.ServeHTTP(rw, r)
+	})
 }
 
 // outerKey is the context key of the writer that the middleware "headers" has received.
@@ -79,9 +92,9 @@ var middleware = map[string]func(layer, http.ResponseWriter, *http.Request){
 	},
 	"otel": func(l layer, w http.ResponseWriter, r *http.Request) { // Tracing wraps both directions to count bytes.
 		if r.Body != http.NoBody {
-			read, stop := readerOf(l.reads, w, r)
+			wrapped, stop := wrapBody(l.reads, w, r)
 			defer stop()
-			r = withBody(r, read)
+			r = wrapped
 		}
 		l.ServeHTTP(&logWriter{ResponseWriter: w}, r)
 	},
@@ -132,11 +145,16 @@ var middleware = map[string]func(layer, http.ResponseWriter, *http.Request){
 	},
 }
 
-// special has the middleware that is not drawn with the rest. Only examples use most of it.
-var special = map[string]func(layer, http.ResponseWriter, *http.Request){
-	"readby": func(l layer, w http.ResponseWriter, r *http.Request) { // Its size is in milliseconds.
-		http.NewResponseController(w).SetReadDeadline(time.Now().Add(time.Duration(l.size) * time.Millisecond))
-		l.ServeHTTP(w, r)
+// undrawn has the middleware that only examples use.
+var undrawn = map[string]func(layer, http.ResponseWriter, *http.Request){
+	"verify": func(l layer, w http.ResponseWriter, r *http.Request) { // Its last read takes size milliseconds.
+		l.ServeHTTP(w, withBody(r, func(p []byte) (int, error) {
+			n, err := r.Body.Read(p)
+			if err == io.EOF {
+				time.Sleep(time.Duration(l.size) * time.Millisecond)
+			}
+			return n, err
+		}))
 	},
 	"keepalive": func(l layer, w http.ResponseWriter, r *http.Request) { // It leaves the hop alone.
 		if r.Header["Tenure-Fleet-Passed-By"] == nil {

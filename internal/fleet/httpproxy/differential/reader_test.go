@@ -6,16 +6,20 @@ import (
 	"net/http"
 )
 
-// readerOf returns a reader of r's body for a value of the word "reads". The caller must call stop after the request.
-func readerOf(reads string, w http.ResponseWriter, r *http.Request) (read reader, stop func()) {
+// wrapBody wraps r's body as a value of the word "reads" says. The caller must call stop after the request.
+func wrapBody(reads string, w http.ResponseWriter, r *http.Request) (wrapped *http.Request, stop func()) {
 	if reads == "" {
-		return r.Body.Read, func() {}
+		return withBody(r, r.Body.Read), func() {}
 	}
 	// A pending read holds a mutex of the server's body, and virtual time would stop if the response waited for it.
 	if reads == "ahead" && !expectsContinue(r) && http.NewResponseController(w).EnableFullDuplex() == nil {
-		return readAhead(w, r)
+		w.Header().Set("Connection", "close") // The server may have to interrupt the last read.
+		wrapped = r.WithContext(r.Context())
+		body := readAhead(r.Body)
+		wrapped.Body = body
+		return wrapped, func() { body.Close() }
 	}
-	return func(p []byte) (n int, err error) {
+	return withBody(r, func(p []byte) (n int, err error) {
 		done := make(chan struct{})
 		go func() {
 			defer close(done)
@@ -25,24 +29,23 @@ func readerOf(reads string, w http.ResponseWriter, r *http.Request) (read reader
 		<-done
 		repanic(err)
 		return n, err
-	}, func() {}
+	}), func() {}
 }
 
-// readAhead always has a read of the body pending, as a parallel decompressor does.
-func readAhead(w http.ResponseWriter, r *http.Request) (read reader, stop func()) {
-	w.Header().Set("Connection", "close") // The server may have to interrupt the last read.
+// readAhead always has a read of source pending, as a parallel decompressor does. Like that, it does not close source.
+func readAhead(source io.Reader) io.ReadCloser {
 	out, in := io.Pipe()
 	go func() {
 		var err error
 		defer func() { in.CloseWithError(err) }()
 		defer recoverAs(&err)
-		_, err = io.Copy(in, reader(r.Body.Read))
+		_, err = io.Copy(in, reader(source.Read))
 	}()
-	return func(p []byte) (int, error) {
+	return wrappedBody{Closer: out, reader: func(p []byte) (int, error) {
 		n, err := out.Read(p)
 		repanic(err)
 		return n, err
-	}, func() { out.Close() }
+	}}
 }
 
 func expectsContinue(r *http.Request) bool {

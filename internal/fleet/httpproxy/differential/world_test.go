@@ -107,7 +107,7 @@ func play(t *testing.T, d draw, start func(*world) string) (got result) {
 // routes returns the handler of a server. If reports is set, its middleware notes what it sees.
 func (w *world) routes(reports bool, h http.Handler) http.Handler {
 	mux, outer := http.NewServeMux(), beforeMiddleware(w.chain("out", reports, w.counted(h)))
-	mux.Handle("/api/", w.counted(outer))
+	mux.Handle("/api/", w.counted(w.withReadDeadline(outer)))
 	mux.HandleFunc("/next", func(rw http.ResponseWriter, r *http.Request) {
 		if r.Context().Err() == nil {
 			rw.WriteHeader(http.StatusNoContent)
