@@ -45,11 +45,11 @@ var accepted = []struct {
 		{`status: fleet "503"`, `send=(stall|duplex) !frame wait=move` + wraps},
 		{`end`, `do=close ` + slow + forwards},
 		{`start|runs: fleet "", plain "run"`, slow + ` !frame body=\d{1,4}$` + forwards},
-		{`start: fleet "1s", plain "0s"`, `encoding send=(stall|duplex) body=[12]$` + wraps + forwards},
+		{`start: fleet "1s", plain "0s"`, `encoding ` + slow + ` body=[12]$` + wraps + forwards},
 	}},
-	{"A buffered upload can take 6 s longer", "That needs a body of unknown length and over 512 KiB, middleware that buffers it, and later middleware that wraps it. The sender then waits in vain for the owner to ask for the rest. Buffer last, or send `Content-Length`. A `ReadTimeout` of under 6 s fails such an upload.", []pattern{
+	{"A buffered upload can take 6 s longer", "That needs a body of unknown length and over 512 KiB, middleware that buffers it, and later middleware that wraps it. The sender then waits in vain for the owner to ask for the rest. Buffer last, or send `Content-Length`. A server's timeout of under 6 s, or a move in that time, can fail such an upload.", []pattern{
 		{`start`, `out=signature frame body=(52428[789]|104857[567]|13107..)$` + wraps + forwards},
-		{`runs: fleet "", plain "run"`, `out=signature server=readtimeout frame body=(52428[789]|104857[567]|13107..)$` + wraps + forwards},
+		{`runs: fleet "", plain "run"|status: fleet "503"`, `out=signature server|wait=later frame body=(52428[789]|104857[567]|13107..)$` + wraps + forwards},
 	}},
 	{"A forward can decompress a body twice", "That needs middleware that decompresses the body and keeps `Content-Encoding: gzip`, and later middleware that wraps the body again. The upload must also be chunked or over 1 MiB, and contain a gzip file or yield no bytes for 1 s. Decompress last, or inside `Handle`.", []pattern{
 		{`read|start|runs|status`, `out=inflate encoding=gzfile frame|body=(104857[567]|13107..)$ out=(otel|maxbytes|fragile|signature)` + forwards},
@@ -79,14 +79,17 @@ var accepted = []struct {
 		{`status: fleet "422", plain "\d+"`, `server=readtimeout do=work:16100 do=read body` + forwards},
 		{`status: fleet "(422|503)", plain "\d+"`, `server=readtimeout fleet=bare wait do=read proto=2|out=hide|via`},
 		{`status: fleet "422", plain "\d+"`, `server=readtimeout proto=2 wait=(open|queue) do=work do=read`},
-		{`status: fleet "broken", plain "422"`, `server=readtimeout (in|out)=fragile do=work:16100 do=read via|wait`},
+		{`status: fleet "broken", plain "422"`, `server=readtimeout (in|out)=fragile|do=panic do=work:16100|send=(stall|duplex) do=read via|wait`},
 		{`read: fleet "", plain "failed`, `server=readtimeout (in|out)=timeout do=work:16100 via|wait`},
 		{`status: fleet "broken", plain "\d+"`, `server=writetimeout fleet=bare wait=open send=trickle out=signature`},
 		{`status: fleet "broken", plain "\d+"`, `server=readtimeout do=close send=(stall|duplex) reads=ahead` + forwards},
+		{`body: fleet "\d+ bytes \w+ ."unavailable.*plain "0 bytes`, `server=readtimeout out=timeout do=panic send=(stall|duplex)` + forwards},
+		{`status: fleet "503"`, `server=readtimeout fleet=bare out=hide wait=move send=(stall|duplex)`},
+		{`context: fleet "context canceled"`, `server=readtimeout wait=move via=heir send=(stall|duplex) do=query`},
 	}},
 	{"A read deadline of middleware acts on the fleet's reads", "If it passes, a forward that still reads the body fails with 400, and a wait without `Fleet.Listener` ends. After the end of the body, an HTTP/1 server cancels the request instead, which ends a wait or a forward. The deadline starts again on the owner, a server's `ReadTimeout` replaces it after a long wait, and bytes that were read ahead stay readable. Set the deadline inside `Handle`.", []pattern{
 		{`status: fleet "(400|503|broken)"|runs: fleet "", plain "run"`, `readby send=stall` + forwards},
-		{`runs: fleet "", plain "run"`, `readby fleet=bare !proto wait`},
+		{`runs: fleet "", plain "run"|status: fleet "503", plain "(403|415|422)"`, `readby fleet=bare !proto wait`},
 		{`status: fleet "(\d+|broken)", plain "422"|read: .*plain "failed, too large: false"`, `readby wait do=read:|(in|out)=(maxbytes|fragile)`},
 		{`after`, `readby proto=2 (in|out)=audit` + forwards},
 		{`end`, `readby server=readtimeout wait`},
@@ -99,6 +102,9 @@ var accepted = []struct {
 	}},
 	{"A move cancels a request after 15 s", "The tenant must close. See [long requests](#long-requests).", []pattern{
 		{`status: fleet "(503|broken)"|runs: fleet "run run|context|after`, `wait=later do=work:16100|send=(stall|duplex)`},
+		{`status: fleet "500"`, `wait=later do=work:16100 do=flush out=recover ` + hides},
+		{`body: fleet "\d+ bytes \w+ ."unavailable`, `wait=later do=work:16100 server=readtimeout (in|out)=timeout`},
+		{`flushed: fleet "0", plain ""`, `wait=later do=work:16100 do=flush ` + hides},
 	}},
 	{"A move can refuse a buffered upload", "If middleware on the old owner reads more than 1 MiB, or 512 KiB of a body of unknown length, the client can get 503. Without `Fleet.Listener`, so can a wrapped body of unknown length and over 1 MiB that waits after a hop.", []pattern{
 		{`runs: fleet "", plain "run"`, `out=signature body=(104857[567]|13107..)$ wait=move via`},
@@ -112,18 +118,21 @@ var accepted = []struct {
 		{`runs: fleet "run", plain ""`, `fleet=bare client=leaves wait via expect|out=(hide|timeout|signature)`},
 		{`runs: fleet "run", plain ""`, `client=leaves wait proto=2 body=(1048577|13107..)$` + forwards},
 	}},
-	{"The response is buffered", "Until a part has been sent, a status that follows a `Write` still counts, and a panic drops what the handler has written. Over HTTP/2, the response to `HEAD` ends with the handler, and not at its first large `Write`.", []pattern{
+	{"The response is buffered", "Until a part has been sent, a status that follows a `Write` still counts, and a panic drops what the handler has written. Over HTTP/2, the response to `HEAD` ends with the handler, and not at its first large `Write`. A full-duplex client gets nothing before a `Flush` or 1 MiB.", []pattern{
 		{`status: fleet "500", plain "200"`, `do=error do=(write|rows|copy)`},
 		{`status: fleet "500"|body|header`, `do=panic (in|out)=recover`},
 		{`status: fleet "(broken|503)", plain "\d+"`, `do=panic method=HEAD do=(write|rows|copy)`},
 		{`header: fleet [^"]*"map.*nosniff`, `in=fragile out=recover do=(header|type|unset)`},
 		{`end|after`, `method=HEAD proto=2 do=(write|rows|copy|file)`},
 		{`flushed: fleet "0", plain ""`, `method=HEAD proto=2 do=flush do=(write|rows|copy|file)`},
+		{`read: fleet "failed`, `method=HEAD proto=2 do=duplex do=flush do=read`},
+		{`end`, `send=duplex do=duplex do=(write|rows|copy):\d{4} do=read`},
 	}},
 	{"The handler has the fleet's writer", "It ignores a status that follows a `Flush`. An `http.MaxBytesReader` inside `Handle` cannot close the connection, so its response can wait for the rest of the body.", []pattern{
 		{`log: fleet "0|header|status: fleet "200", plain "500"`, `do=flush do=(error|panic) (in|out)=(log|compress|recover)`},
 		{`end|read: fleet "failed`, `in=maxbytes do=read ` + slow},
 		{`status: fleet "(broken|503)", plain "422"`, `in=maxbytes do=read server=writetimeout send=(stall|duplex)`},
+		{`log: fleet "1 0", plain "1 1"`, `do=flush do=(error|panic) in=log out=log`},
 	}},
 	{"A response's framing can change", "A buffered or forwarded response may gain or lose `Content-Length`, and with it a trailer. The trailer of an empty body can arrive as a header. Only the forwarding replica compresses, so an error that middleware appends after a panic does not corrupt the stream.", []pattern{
 		{`length|trailer: fleet "map\[Late:\[2`, `do=(trailer|declare)`},
@@ -132,7 +141,7 @@ var accepted = []struct {
 		{`length|flushed`, `method=HEAD proto=2` + forwards},
 		{`length: fleet "0", plain "-1"`, `do=flush proto=2` + forwards},
 		{`status: fleet "200", plain "broken"`, `do=panic out=recover out=compress do=flush` + forwards},
-		{`length: fleet "0", plain "-1"`, `do=flush wait=later do=work:16100`},
+		{`length: fleet "0", plain "-1"|header: fleet "map\[Content-Type`, `do=flush wait=later do=work:16100`},
 	}},
 	{"The hop uses HTTP/1", "A client of HTTP/2 therefore loses the `Content-Type` of a 304, and whatever follows the header of a response without a body. Its response can wait for an unread body, and the timeouts of the owner act as they do over HTTP/1.", []pattern{
 		{`header|trailer`, `do=status:[23]04 proto=2 do=(type|declare|trailer)` + forwards},
@@ -166,7 +175,7 @@ var accepted = []struct {
 		{`start|runs: fleet "", plain "run"`, `reads out=otel ` + slow + ` wait=(move|later|crash)`},
 		{`overlap: fleet "a read runs with a use of the header\.",`, `reads out=otel body` + forwards},
 		{`hints: fleet ""`, `reads out=otel send=(stall|duplex) do=status:103` + forwards},
-		{`end: fleet "\d(\.\d+)?s"|flushed`, `reads out=otel ` + slow + ` do=(flush|(write|rows|copy|file):(104857[567]|13107..)$)` + forwards},
+		{`end: fleet "(\d(\.\d+)?|[\d.]+m)s"|flushed`, `reads out=otel ` + slow + ` do=(flush|(write|rows|copy|file):(104857[567]|13107..)$)` + forwards},
 	}},
 	{"With `Expect`, Go 1.27 gives up an unread body", "Its server stops asking for the body once the handler has set a status or closed the body. The fleet buffers that status, and an owner has already asked, so the body stays readable, and closing it waits for its end. Behind middleware without `Unwrap`, a forwarded stream that starts before the first read is aborted.", []pattern{
 		{`status: fleet "(503|broken)", plain "\d+"`, expectSince("go1.27") + ` server do=close ` + slow + forwards},

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"time"
 )
 
 // wrapBody wraps r's body as a value of the word "reads" says. The caller must call stop after the request.
@@ -17,7 +18,10 @@ func wrapBody(reads string, w http.ResponseWriter, r *http.Request) (wrapped *ht
 		wrapped = r.WithContext(r.Context())
 		body := readAhead(r.Body)
 		wrapped.Body = body
-		return wrapped, func() { body.Close() }
+		return wrapped, func() {
+			body.Close()
+			time.Sleep(time.Microsecond) // The last read must begin before the server closes the body.
+		}
 	}
 	return withBody(r, func(p []byte) (n int, err error) {
 		done := make(chan struct{})
