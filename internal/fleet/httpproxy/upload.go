@@ -138,6 +138,19 @@ func (x *Exchange) awaitUnwrappedRead(ctx context.Context) {
 	}
 }
 
+// awaitContinue precedes a handler's 1xx response. The first read of a wait sends status 100, and an HTTP/1 server
+// does not synchronize the two. If that read does not return in time, the result is false, and the response must
+// be dropped.
+func (x *Exchange) awaitContinue(ctx context.Context) bool {
+	b := x.ahead
+	if b == nil || b.wrapped || !b.expects || b.arrived() > 0 {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(ctx, headerWait)
+	defer cancel()
+	return b.awaitRead(ctx)
+}
+
 func (x *Exchange) resumeUpload() {
 	for _, b := range x.guarded {
 		b.resume()

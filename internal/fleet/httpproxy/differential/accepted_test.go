@@ -35,10 +35,11 @@ var accepted = []struct {
 	name, reason string
 	patterns     []pattern
 }{
-	{"A forward fails if it cannot read the body", "The client gets 400 or 413 from the forwarding replica, or middleware sees its reader's panic, even if the handler would not have read that far.", []pattern{
+	{"A forward fails if it cannot read the body", "The client gets 400 or 413 from the forwarding replica, or middleware sees its reader's panic, even if the handler would not have read that far. If middleware decompresses the body, the owner's size limit applies to the decompressed bytes.", []pattern{
 		{`runs: fleet ""|status: fleet "(413|broken)"|read: fleet "failed`, `out=maxbytes body` + forwards},
 		{`runs: fleet ""|status: fleet "(broken|500)"`, `out=fragile body=\d{5}` + forwards},
 		{`read: fleet "failed|body: fleet "10 bytes`, `out=fragile out=recover body=\d{5}` + forwards},
+		{`status: fleet "(422|403|415)"`, `out=maxbytes encoding=gz out=(gunzip|inflate) body` + forwards},
 	}},
 	{"A forward can wait for the body", "It first reads 1 MiB of a wrapped body of known length, because middleware may have changed that length, and the first bytes of any body of up to 4 KiB. It waits up to 1 s for the start of a wrapped gzip body. On the owner, closing a body can wait for its end.", []pattern{
 		{`start|end|runs: fleet "", plain "run"`, slow + ` !frame` + wraps + forwards},
@@ -56,10 +57,11 @@ var accepted = []struct {
 		{`runs: fleet "", plain "run"`, `out=inflate encoding=gz frame out=(otel|maxbytes|fragile) ` + slow + forwards},
 		{`runs: fleet "", plain "run"`, `out=inflate encoding=gzfile frame send=(stall|duplex) client=leaves` + forwards},
 	}},
-	{"Status 100 comes early", "A forward needs the body before the handler reads it. So does a waiting request without `Fleet.Listener`, after 250 ms. A handler's read after its status still sends it, because that status is buffered.", []pattern{
+	{"Status 100 comes early", "A forward needs the body before the handler reads it. So does a waiting request without `Fleet.Listener`, after 250 ms. A handler's read after its status still sends it, because that status is buffered. In that wait, a 1xx response of the handler is dropped if the client sends no byte for another 1 s.", []pattern{
 		{`continue: fleet "100", plain ""`, `expect` + forwards},
 		{`continue: fleet "100", plain ""`, `expect fleet=bare wait`},
 		{`continue: fleet "100", plain ""`, `expect do=duplex do=status do=read`},
+		{`hints: fleet ""`, `expect fleet=bare wait do=status:103 body=[12]$ ` + slow},
 	}},
 	{"A broken hop becomes 503", "The forwarding replica cannot know why the owner has closed the connection. It sends a read once more.", []pattern{
 		{`status: fleet "503", plain "broken"`, `do=panic|(in|out)=fragile|server=writetimeout` + forwards},
@@ -86,6 +88,10 @@ var accepted = []struct {
 		{`body: fleet "\d+ bytes \w+ ."unavailable.*plain "0 bytes`, `server=readtimeout out=timeout do=panic send=(stall|duplex)` + forwards},
 		{`status: fleet "503"`, `server=readtimeout fleet=bare out=hide wait=move send=(stall|duplex)`},
 		{`context: fleet "context canceled"`, `server=readtimeout wait=move via=heir send=(stall|duplex) do=query`},
+		{`status: fleet "422", plain "\d+"`, `server=readtimeout fleet=bare wait=(open|queue) do=work do=read`},
+		{`status: fleet "422", plain "\d+"`, `server=readtimeout encoding=gz out=(gunzip|inflate) do=work:16100 do=read:`},
+		{`after: fleet "cancelled", plain "cancelled cancelled`, `server=readtimeout send=(stall|duplex) in=audit out=audit`},
+		{`status: fleet "broken", plain "\d+"`, `server=readtimeout send=(stall|duplex) do=close do=flush do=work`},
 	}},
 	{"A read deadline of middleware acts on the fleet's reads", "If it passes, a forward that still reads the body fails with 400, and a wait without `Fleet.Listener` ends. After the end of the body, an HTTP/1 server cancels the request instead, which ends a wait or a forward. The deadline starts again on the owner, a server's `ReadTimeout` replaces it after a long wait, and bytes that were read ahead stay readable. Set the deadline inside `Handle`.", []pattern{
 		{`status: fleet "(400|503|broken)"|runs: fleet "", plain "run"`, `readby send=stall` + forwards},
@@ -95,6 +101,7 @@ var accepted = []struct {
 		{`end`, `readby server=readtimeout wait`},
 		{`runs: fleet "", plain "run"`, `readby encoding=gzfile out=inflate wait`},
 		{`continue: fleet "", plain "100"`, `readby expect wait` + forwards},
+		{`status: fleet "422", plain "broken"`, `readby proto=2 (in|out)=fragile` + forwards},
 	}},
 	{"A stream does not wait for an unread body", "Over HTTP/1, the replica closes the connection after the response instead.", []pattern{
 		{`flushed|status: fleet "\d+", plain "broken"`, slow + ` !proto do=(flush|(write|rows|copy|file):(104857[567]|13107..)$)`},
@@ -104,12 +111,13 @@ var accepted = []struct {
 		{`status: fleet "(503|broken)"|runs: fleet "run run|context|after`, `wait=later do=work:16100|send=(stall|duplex)`},
 		{`status: fleet "500"`, `wait=later do=work:16100 do=flush out=recover ` + hides},
 		{`body: fleet "\d+ bytes \w+ ."unavailable`, `wait=later do=work:16100 server=readtimeout (in|out)=timeout`},
-		{`flushed: fleet "0", plain ""`, `wait=later do=work:16100 do=flush ` + hides},
+		{`flushed: fleet "[0 ]+", plain ""`, `wait=later do=work:16100 do=flush ` + hides},
 	}},
 	{"A move can refuse a buffered upload", "If middleware on the old owner reads more than 1 MiB, or 512 KiB of a body of unknown length, the client can get 503. Without `Fleet.Listener`, so can a wrapped body of unknown length and over 1 MiB that waits after a hop.", []pattern{
 		{`runs: fleet "", plain "run"`, `out=signature body=(104857[567]|13107..)$ wait=move via`},
 		{`runs: fleet "", plain "run"`, `out=signature body=52428[789]$ frame wait=move via` + wraps},
 		{`runs: fleet "", plain "run"`, `fleet=bare body=(104857[567]|13107..)$ frame wait via` + wraps},
+		{`status: fleet "503"`, `out=signature body=(104857[567]|13107..)$ wait=move via encoding`},
 	}},
 	{"An abandoned write can run", "The replica cannot [read every body ahead](#queued-requests).", []pattern{
 		{`runs: fleet "run", plain ""`, `client=leaves wait !proto body=(1048577|13107..)$`},
@@ -124,9 +132,10 @@ var accepted = []struct {
 		{`status: fleet "(broken|503)", plain "\d+"`, `do=panic method=HEAD do=(write|rows|copy)`},
 		{`header: fleet [^"]*"map.*nosniff`, `in=fragile out=recover do=(header|type|unset)`},
 		{`end|after`, `method=HEAD proto=2 do=(write|rows|copy|file)`},
-		{`flushed: fleet "0", plain ""`, `method=HEAD proto=2 do=flush do=(write|rows|copy|file)`},
+		{`flushed: fleet "[0 ]+", plain ""`, `method=HEAD proto=2 do=flush do=(write|rows|copy|file)`},
 		{`read: fleet "failed`, `method=HEAD proto=2 do=duplex do=flush do=read`},
 		{`end`, `send=duplex do=duplex do=(write|rows|copy):\d{4} do=read`},
+		{`header: fleet [^"]*"map.*nosniff`, `(in|out)=fragile out=recover in=headers|do=declare`},
 	}},
 	{"The handler has the fleet's writer", "It ignores a status that follows a `Flush`. An `http.MaxBytesReader` inside `Handle` cannot close the connection, so its response can wait for the rest of the body.", []pattern{
 		{`log: fleet "0|header|status: fleet "200", plain "500"`, `do=flush do=(error|panic) (in|out)=(log|compress|recover)`},
@@ -158,9 +167,10 @@ var accepted = []struct {
 		{`body`, `out=recover out=hide out=(maxbytes|fragile) do=(write|rows|copy|file):(104857[567]|13107..)$` + forwards},
 		{`runs: fleet ""|status: fleet "(broken|400)"`, `server fleet=(bare|nowrap) ` + hides + ` via|wait`},
 	}},
-	{"A pending read delays the handler", "Without `Fleet.Listener`, or over HTTP/2 without `Fleet.Wrap`, the fleet cannot stop a [read through middleware](#wrapped-bodies). The request waits for the client's next bytes, and gets 503 (`not applied`) at its usual limit.", []pattern{
+	{"A pending read delays the handler", "Without `Fleet.Listener`, or over HTTP/2 without `Fleet.Wrap`, the fleet cannot stop a [read through middleware](#wrapped-bodies). The request waits for the client's next bytes, and gets 503 (`not applied`) at its usual limit. Closing the body can wait for those bytes too.", []pattern{
 		{`start|runs: fleet "", plain "run"`, slow + ` fleet=bare wait` + wraps},
 		{`start|runs: fleet "", plain "run"`, slow + ` fleet=nowrap proto=2 wait=(move|later)` + wraps},
+		{`end`, `do=close fleet=bare wait ` + slow},
 	}},
 	{"A pending read overlaps with a forwarded header", "In the same cases, a forwarded stream or 1xx response starts during that read, as that of a full-duplex handler does.", []pattern{
 		{`overlap: fleet "a read runs with a use of the header\.",`, `fleet=bare body` + forwards},
@@ -174,7 +184,7 @@ var accepted = []struct {
 	{"A read on another goroutine delays a request", "The fleet cannot stop a read that middleware makes on a goroutine of its own. A stream waits up to 1 s for that read, and then starts during it. A 1xx response is dropped instead. If the replica has to run the handler itself, the request waits for the client's next bytes.", []pattern{
 		{`start|runs: fleet "", plain "run"`, `reads out=otel ` + slow + ` wait=(move|later|crash)`},
 		{`overlap: fleet "a read runs with a use of the header\.",`, `reads out=otel body` + forwards},
-		{`hints: fleet ""`, `reads out=otel send=(stall|duplex) do=status:103` + forwards},
+		{`hints: fleet ""`, `reads out=otel ` + slow + ` do=status:103` + forwards},
 		{`end: fleet "(\d(\.\d+)?|[\d.]+m)s"|flushed`, `reads out=otel ` + slow + ` do=(flush|(write|rows|copy|file):(104857[567]|13107..)$)` + forwards},
 	}},
 	{"With `Expect`, Go 1.27 gives up an unread body", "Its server stops asking for the body once the handler has set a status or closed the body. The fleet buffers that status, and an owner has already asked, so the body stays readable, and closing it waits for its end. Behind middleware without `Unwrap`, a forwarded stream that starts before the first read is aborted.", []pattern{

@@ -117,3 +117,10 @@ func TestClientLeavesDuringAHint(t *testing.T) {
 		t.Errorf("the request has ended at %v, and its client has left at %v", got.returned, leaveAfter)
 	}
 }
+
+// Without Fleet.Listener, the wait's read sends status 100. The race detector must find it ordered before status 103.
+func TestHintFollowsTheContinueOfAWait(t *testing.T) {
+	for _, words := range []string{"", "tls=client", "send=stall", "send=stall tls=client", "send=trickle"} {
+		wantEqual(t, words+" wait=open fleet=bare body=2000 expect=100 do=status:103 do=read")
+	}
+}
