@@ -40,6 +40,7 @@ var accepted = []struct {
 		{`runs: fleet ""|status: fleet "(broken|500)"`, `out=fragile body=\d{5}` + forwards},
 		{`read: fleet "failed|body: fleet "10 bytes`, `out=fragile out=recover body=\d{5}` + forwards},
 		{`status: fleet "(422|403|415)"`, `out=maxbytes encoding=gz out=(gunzip|inflate) body` + forwards},
+		{`status: fleet "500"`, `out=maxbytes out=recover out=timeout do=(write|rows|copy|file):(104857[567]|13107..)$` + forwards},
 	}},
 	{"A forward can wait for the body", "It first reads 1 MiB of a wrapped body of known length, because middleware may have changed that length, and the first bytes of any body of up to 4 KiB. It waits up to 1 s for the start of a wrapped gzip body. On the owner, closing a body can wait for its end.", []pattern{
 		{`start|end|runs: fleet "", plain "run"`, slow + ` !frame` + wraps + forwards},
@@ -92,6 +93,7 @@ var accepted = []struct {
 		{`status: fleet "422", plain "\d+"`, `server=readtimeout encoding=gz out=(gunzip|inflate) do=work:16100 do=read:`},
 		{`after: fleet "cancelled", plain "cancelled cancelled`, `server=readtimeout send=(stall|duplex) in=audit out=audit`},
 		{`status: fleet "broken", plain "\d+"`, `server=readtimeout send=(stall|duplex) do=close do=flush do=work`},
+		{`body: fleet "\d+ bytes \w+ ."unavailable.*plain "0 bytes`, `server=readtimeout in=timeout wait=later send=(stall|duplex)`},
 	}},
 	{"A read deadline of middleware acts on the fleet's reads", "If it passes, a forward that still reads the body fails with 400, and a wait without `Fleet.Listener` ends. After the end of the body, an HTTP/1 server cancels the request instead, which ends a wait or a forward. The deadline starts again on the owner, a server's `ReadTimeout` replaces it after a long wait, and bytes that were read ahead stay readable. Set the deadline inside `Handle`.", []pattern{
 		{`status: fleet "(400|503|broken)"|runs: fleet "", plain "run"`, `readby send=stall` + forwards},
@@ -102,6 +104,8 @@ var accepted = []struct {
 		{`runs: fleet "", plain "run"`, `readby encoding=gzfile out=inflate wait`},
 		{`continue: fleet "", plain "100"`, `readby expect wait` + forwards},
 		{`status: fleet "422", plain "broken"`, `readby proto=2 (in|out)=fragile` + forwards},
+		{`status: fleet "broken", plain "\d+"`, `readby do=close do=flush do=work`},
+		{`status: fleet "\d+", plain "422"`, `readby=8s wait=crash do=work:16100 do=read`},
 	}},
 	{"A stream does not wait for an unread body", "Over HTTP/1, the replica closes the connection after the response instead.", []pattern{
 		{`flushed|status: fleet "\d+", plain "broken"`, slow + ` !proto do=(flush|(write|rows|copy|file):(104857[567]|13107..)$)`},
@@ -159,6 +163,7 @@ var accepted = []struct {
 		{`status: fleet "(422|503|403|415)"`, `server=readtimeout proto=2 do=work` + forwards},
 		{`status: fleet "503"|runs: fleet "run", plain ""`, `server=writetimeout proto=2 send=(stall|duplex)` + forwards},
 		{`end|flushed`, slow + ` proto=2` + forwards},
+		{`status: fleet "422"`, `readby proto=2 do=work do=read:` + forwards},
 	}},
 	{"Middleware without `Unwrap` hides the server", "A `Flush` fails but fixes the status, `SetReadDeadline` can report success after a wait, and a forward can lose trailers. If middleware also recovers from panics, an aborted stream can look complete. Without `Fleet.Wrap`, the fleet cannot extend timeouts either.", []pattern{
 		{`status: fleet "200", plain "500"`, `do=flush do=error ` + hides},
@@ -166,6 +171,8 @@ var accepted = []struct {
 		{`trailer`, `do=(trailer|declare) ` + hides + forwards},
 		{`body`, `out=recover out=hide out=(maxbytes|fragile) do=(write|rows|copy|file):(104857[567]|13107..)$` + forwards},
 		{`runs: fleet ""|status: fleet "(broken|400)"`, `server fleet=(bare|nowrap) ` + hides + ` via|wait`},
+		{`end: fleet "5\.`, `server=readtimeout fleet=bare proto=2 out=hide out=maxbytes do=flush` + forwards},
+		{`header: fleet "map\[.*Sum:\[1\]`, `do=declare do=flush out=hide out=compress` + forwards},
 	}},
 	{"A pending read delays the handler", "Without `Fleet.Listener`, or over HTTP/2 without `Fleet.Wrap`, the fleet cannot stop a [read through middleware](#wrapped-bodies). The request waits for the client's next bytes, and gets 503 (`not applied`) at its usual limit. Closing the body can wait for those bytes too.", []pattern{
 		{`start|runs: fleet "", plain "run"`, slow + ` fleet=bare wait` + wraps},
