@@ -29,10 +29,12 @@ func (v *Valve) ReadThrough(top io.Reader, p []byte) (int, error) {
 
 // ReadBelow makes a read of the bottom reader.
 func (v *Valve) ReadBelow(bottom io.Reader, p []byte) (int, error) {
-	if v.used.Load() && inReadThrough() {
-		// Middleware can hide both the type of the server's body and the header Expect, but not this frame.
-		v.expects = hasCaller("net/http.(*expectContinueReader).Read")
-		v.waiting <- v.expects
+	if !v.used.Load() {
+		return bottom.Read(p)
+	}
+	if inReadThrough, expects := inspectCallers(); inReadThrough {
+		v.expects = expects
+		v.waiting <- expects
 		defer func() { <-v.waiting }()
 	}
 	return bottom.Read(p)
@@ -51,21 +53,22 @@ func (v *Valve) Shut() <-chan bool {
 // Open lets the stopped read continue.
 func (v *Valve) Open() { v.waiting <- v.expects }
 
-// inReadThrough reports whether ReadThrough is among the callers. Other goroutines reach the valve too:
+// inspectCallers reports whether ReadThrough is among the callers. Other goroutines reach the valve too:
 // net/http watches a connection from the end of a body, and a decompressor may read in the background.
 // Stopping such a read would not stop the readers above.
-func inReadThrough() bool { return hasCaller(".(*Valve).ReadThrough") }
-
-// hasCaller reports whether the name of a function on the goroutine's stack has the suffix.
-func hasCaller(suffix string) bool {
+//
+// It also reports whether the read passes the server's body for Expect: 100-continue. Middleware can hide both
+// that body's type and the header, but not its frame.
+func inspectCallers() (inReadThrough, expects bool) {
 	var callers [128]uintptr
 	frames := runtime.CallersFrames(callers[:runtime.Callers(0, callers[:])])
 	for more := true; more; {
 		var frame runtime.Frame
 		frame, more = frames.Next()
-		if strings.HasSuffix(frame.Function, suffix) {
-			return true
+		if strings.HasSuffix(frame.Function, ".(*Valve).ReadThrough") {
+			return true, expects
 		}
+		expects = expects || frame.Function == "net/http.(*expectContinueReader).Read"
 	}
-	return false
+	return false, false
 }
