@@ -12,13 +12,13 @@ import (
 	"example.com/tenure/internal/fleet/link"
 )
 
-// A hiddenWriter sets the deadlines of the server's writer, which middleware without Unwrap hides.
-// A request that has waited would otherwise run after its WriteTimeout, and lose its response.
+// A hiddenWriter holds the server's writer, which middleware without Unwrap hides. Without its deadlines,
+// a request that has waited would run after its WriteTimeout, and lose its response.
 type hiddenWriter struct {
 	valve *link.Valve // valve is nil unless the request's body is a valveBody.
 
-	mu      sync.Mutex
-	control *http.ResponseController // control is nil once the request has ended.
+	mu sync.Mutex
+	w  http.ResponseWriter // w is nil once the request has ended.
 }
 
 type hiddenWriterKey struct{}
@@ -44,7 +44,7 @@ func rememberWriter(w http.ResponseWriter, r *http.Request) (forget func()) {
 	if !ok || switchesToHTTP2 || !streams && server.ReadTimeout <= 0 && server.WriteTimeout <= 0 {
 		return func() {}
 	}
-	hidden := &hiddenWriter{control: http.NewResponseController(w)}
+	hidden := &hiddenWriter{w: w}
 	if r.ProtoMajor == 2 && (streams || server.ReadTimeout > 0 && r.ContentLength > 0) && hasBody(r) && fromServer(reflect.TypeOf(r.Body)) {
 		hidden.valve = link.NewValve()
 		r.Body = &valveBody{r.Body, hidden.valve}
@@ -53,28 +53,39 @@ func rememberWriter(w http.ResponseWriter, r *http.Request) (forget func()) {
 	return func() {
 		hidden.mu.Lock()
 		defer hidden.mu.Unlock()
-		hidden.control = nil // The handler of an http.TimeoutHandler can outlast its request.
+		hidden.w = nil // The handler of an http.TimeoutHandler can outlast its request.
 	}
 }
 
-// controlWriter applies use to w, or else to the writer that w hides.
-func controlWriter(w http.ResponseWriter, r *http.Request, use func(*http.ResponseController) error) error {
-	err := use(http.NewResponseController(w))
+// useHiddenWriter calls use with the writer that Wrap has received for a request, unless that request has ended.
+func useHiddenWriter(r *http.Request, use func(http.ResponseWriter)) {
 	hidden, ok := r.Context().Value(hiddenWriterKey{}).(*hiddenWriter)
-	if !ok || !errors.Is(err, http.ErrNotSupported) {
-		return err
+	if !ok {
+		return
 	}
 	hidden.mu.Lock()
 	defer hidden.mu.Unlock()
-	if hidden.control == nil {
-		return err
+	if hidden.w != nil {
+		use(hidden.w)
 	}
-	return use(hidden.control)
 }
 
-// deadlineSetter returns a function that applies set through controlWriter.
+// bypassMiddleware is like useHiddenWriter, for a use that affects the response. It does nothing if the request has
+// a deadline, because an http.TimeoutHandler may then send its own response at any time. That response lacks
+// Connection: close, so a server in full-duplex mode would take the rest of the body for the next request.
+func (x *Exchange) bypassMiddleware(use func(http.ResponseWriter)) {
+	if _, limited := x.arrived.Context().Deadline(); !limited {
+		useHiddenWriter(x.arrived, use)
+	}
+}
+
+// deadlineSetter returns a function that applies set to w, or else to the writer that w hides.
 func deadlineSetter(w http.ResponseWriter, r *http.Request, set func(*http.ResponseController, time.Time) error) func(time.Time) error {
 	return func(t time.Time) error {
-		return controlWriter(w, r, func(control *http.ResponseController) error { return set(control, t) })
+		err := set(http.NewResponseController(w), t)
+		if errors.Is(err, http.ErrNotSupported) {
+			useHiddenWriter(r, func(w http.ResponseWriter) { err = set(http.NewResponseController(w), t) })
+		}
+		return err
 	}
 }

@@ -121,11 +121,18 @@ func (a *attempt) pauseBriefly(ctx context.Context, b *replay) bool {
 func (x *Exchange) pause(ctx context.Context, b *replay) bool {
 	paused := b.pause(ctx)
 	if b.result() == nil {
-		// A pending read holds the lock of the server's body. The server would need that lock to send any
-		// header, if middleware removed Connection: close.
-		_ = controlWriter(x.w, x.arrived, (*http.ResponseController).EnableFullDuplex)
+		x.enableFullDuplex()
 	}
 	return paused
+}
+
+// enableFullDuplex lets the server send a header while a pending read holds the lock of its body. The server
+// would otherwise need that lock if middleware removed Connection: close.
+func (x *Exchange) enableFullDuplex() {
+	err := http.NewResponseController(x.w).EnableFullDuplex()
+	if err != nil {
+		x.bypassMiddleware(func(w http.ResponseWriter) { _ = http.NewResponseController(w).EnableFullDuplex() })
+	}
 }
 
 // awaitUnwrappedRead precedes the header of a handler's stream. Ready has ignored a read without middleware,

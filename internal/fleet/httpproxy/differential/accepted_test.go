@@ -190,11 +190,11 @@ var accepted = []struct {
 	}},
 	{"A read on another goroutine delays a request", "The fleet cannot stop a read that middleware makes on a goroutine of its own. A stream waits up to 1 s for that read, and then starts during it. A 1xx response is dropped instead. If the replica has to run the handler itself, the request waits for the client's next bytes.", []pattern{
 		{`start|runs: fleet "", plain "run"`, `reads out=otel ` + slow + ` wait=(move|later|crash)`},
-		{`overlap: fleet "a read runs with a use of the header\.",`, `reads out=otel body` + forwards},
+		{`overlap: fleet "a read runs with a use of the header\.",`, `reads out=otel body reads=ahead|` + slow + forwards},
 		{`hints: fleet ""`, `reads out=otel ` + slow + ` do=status:103` + forwards},
 		{`end: fleet "(\d(\.\d+)?|[\d.]+m)s"|flushed`, `reads out=otel ` + slow + ` do=(flush|(write|rows|copy|file):(104857[567]|13107..)$)` + forwards},
 	}},
-	{"With `Expect`, Go 1.27 gives up an unread body", "Its server stops asking for the body once the handler has set a status or closed the body. The fleet buffers that status, and an owner has already asked, so the body stays readable, and closing it waits for its end. Behind middleware without `Unwrap`, a forwarded stream that starts before the first read is aborted.", []pattern{
+	{"With `Expect`, Go 1.27 gives up an unread body", "Its server stops asking for the body once the handler has set a status or closed the body. The fleet buffers that status, and an owner has already asked, so the body stays readable, and closing it waits for its end. A forwarded stream that starts before the first read [can fail](#requests-that-can-hang) behind middleware without `Unwrap`.", []pattern{
 		{`status: fleet "(503|broken)", plain "\d+"`, expectSince("go1.27") + ` server do=close ` + slow + forwards},
 		{`body: .*bad upload|read: .*plain "failed`, expectSince("go1.27") + ` do=duplex do=(status|write|rows|copy) do=read`},
 		{`status: fleet "broken"`, expectSince("go1.27") + ` ` + hides + ` do=(write|rows|copy|file):(104857[567]|13107..)$` + forwards},

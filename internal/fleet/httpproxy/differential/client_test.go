@@ -44,6 +44,7 @@ func (w *world) request(addr string) {
 	hint := func(status int, h textproto.MIMEHeader) error {
 		if status == http.StatusContinue {
 			w.note("continue", status)
+			w.continued.Store(true)
 			invite()
 		} else {
 			w.note("hints", status, h)
@@ -183,6 +184,9 @@ func (w *world) attachBody(r *http.Request, invited, responded context.Context) 
 		defer in.Close()
 		if w.get("expect") != "" {
 			sleep(invited, 330*time.Millisecond) // Like curl, the client then sends its body anyway.
+		}
+		if w.has("client=obeys") && !w.continued.Load() {
+			<-r.Context().Done() // Like Go's client, it sends no body after a response that has not asked for it.
 		}
 		for i := range 8 {
 			piece := data[len(data)*i/8 : len(data)*(i+1)/8]

@@ -124,3 +124,14 @@ func TestHintFollowsTheContinueOfAWait(t *testing.T) {
 		wantEqual(t, words+" wait=open fleet=bare body=2000 expect=100 do=status:103 do=read")
 	}
 }
+
+// The owner cannot send status 100 through its middleware, and the handler never reads.
+func TestStreamDoesNotWaitForAnUninvitedBody(t *testing.T) {
+	for _, words := range []string{"do=status:200", "out=maxbytes:9000000 do=status:200", "out=maxbytes:9000000 do=status:403"} {
+		d := draw(strings.Fields("via=other body=2000 frame=chunked expect=100 client=obeys out=flushonly " + words + " do=flush do=work:100 do=write:100"))
+		seen := play(t, d, (*world).startFleet).seen
+		if end, err := time.ParseDuration(seen["end"]); err != nil || end > lateness {
+			t.Errorf("-draw '%v': the response ends at %q with the status %q, want its end by %v", d, seen["end"], seen["status"], lateness)
+		}
+	}
+}

@@ -162,6 +162,12 @@ var undrawn = map[string]func(layer, http.ResponseWriter, *http.Request){
 		}
 		l.ServeHTTP(w, r)
 	},
+	"flushonly": func(l layer, w http.ResponseWriter, r *http.Request) { // Older loggers have Flush, but no Unwrap.
+		l.ServeHTTP(struct {
+			http.ResponseWriter
+			http.Flusher
+		}{w, w.(http.Flusher)}, r)
+	},
 	"noexpect": func(l layer, w http.ResponseWriter, r *http.Request) { // A proxy removes such headers.
 		r = r.Clone(r.Context())
 		r.Header.Del("Expect")

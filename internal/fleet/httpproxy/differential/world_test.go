@@ -25,14 +25,15 @@ import (
 // A world plays one draw on one set of servers.
 type world struct {
 	draw
-	t        *testing.T
-	host     *wiretest.Host
-	keys     credentials
-	began    time.Time     // The client starts at this time.
-	nextByte chan struct{} // A client that pauses its upload sends one byte for each value.
-	received atomic.Int64  // The client has this many bytes of the response's body.
-	left     atomic.Bool   // The client has finished, and closes its connection.
-	active   atomic.Int32  // The servers are handling this many requests.
+	t         *testing.T
+	host      *wiretest.Host
+	keys      credentials
+	began     time.Time     // The client starts at this time.
+	nextByte  chan struct{} // A client that pauses its upload sends one byte for each value.
+	received  atomic.Int64  // The client has this many bytes of the response's body.
+	left      atomic.Bool   // The client has finished, and closes its connection.
+	continued atomic.Bool   // The client has received status 100.
+	active    atomic.Int32  // The servers are handling this many requests.
 
 	mu sync.Mutex
 	result
