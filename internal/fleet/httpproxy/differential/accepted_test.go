@@ -57,6 +57,7 @@ var accepted = []struct {
 		{`read|start|runs|status`, `out=inflate encoding=gzfile frame|body=(104857[567]|13107..)$ out=(otel|maxbytes|fragile|signature)` + forwards},
 		{`runs: fleet "", plain "run"`, `out=inflate encoding=gz frame out=(otel|maxbytes|fragile) ` + slow + forwards},
 		{`runs: fleet "", plain "run"`, `out=inflate encoding=gzfile frame send=(stall|duplex) client=leaves` + forwards},
+		{`read`, `out=inflate encoding=gzfile server=readtimeout wait=later send=trickle out=otel`},
 	}},
 	{"Status 100 comes early", "A forward needs the body before the handler reads it. So does a waiting request without `Fleet.Listener`, after 250 ms. A handler's read after its status still sends it, because that status is buffered. In that wait, a 1xx response of the handler is dropped if the client sends no byte for another 1 s.", []pattern{
 		{`continue: fleet "100", plain ""`, `expect` + forwards},
@@ -94,6 +95,8 @@ var accepted = []struct {
 		{`after: fleet "cancelled", plain "cancelled cancelled`, `server=readtimeout send=(stall|duplex) in=audit out=audit`},
 		{`status: fleet "broken", plain "\d+"`, `server=readtimeout send=(stall|duplex) do=close do=flush do=work`},
 		{`body: fleet "\d+ bytes \w+ ."unavailable.*plain "0 bytes`, `server=readtimeout in=timeout wait=later send=(stall|duplex)`},
+		{`body: fleet "\d+ bytes \w+ ."unavailable.*plain "0 bytes`, `server=readtimeout out=timeout wait=move send=(stall|duplex) in=signature`},
+		{`status: fleet "broken", plain "\d+"`, `server=writetimeout fleet=bare wait=open send=trickle body=(1048577|13107..)$ do=read`},
 	}},
 	{"A read deadline of middleware acts on the fleet's reads", "If it passes, a forward that still reads the body fails with 400, and a wait without `Fleet.Listener` ends. After the end of the body, an HTTP/1 server cancels the request instead, which ends a wait or a forward. The deadline starts again on the owner, a server's `ReadTimeout` replaces it after a long wait, and bytes that were read ahead stay readable. Set the deadline inside `Handle`.", []pattern{
 		{`status: fleet "(400|503|broken)"|runs: fleet "", plain "run"`, `readby send=stall` + forwards},
@@ -106,6 +109,7 @@ var accepted = []struct {
 		{`status: fleet "422", plain "broken"`, `readby proto=2 (in|out)=fragile` + forwards},
 		{`status: fleet "broken", plain "\d+"`, `readby do=close do=flush do=work`},
 		{`status: fleet "\d+", plain "422"`, `readby=8s wait=crash do=work:16100 do=read`},
+		{`status: fleet "403", plain "415"`, `readby wait encoding=gz in=(gunzip|inflate) in=signature`},
 	}},
 	{"A stream does not wait for an unread body", "Over HTTP/1, the replica closes the connection after the response instead.", []pattern{
 		{`flushed|status: fleet "\d+", plain "broken"`, slow + ` !proto do=(flush|(write|rows|copy|file):(104857[567]|13107..)$)`},
@@ -130,7 +134,7 @@ var accepted = []struct {
 		{`runs: fleet "run", plain ""`, `fleet=bare client=leaves wait via expect|out=(hide|timeout|signature)`},
 		{`runs: fleet "run", plain ""`, `client=leaves wait proto=2 body=(1048577|13107..)$` + forwards},
 	}},
-	{"The response is buffered", "Until a part has been sent, a status that follows a `Write` still counts, and a panic drops what the handler has written. Over HTTP/2, the response to `HEAD` ends with the handler, and not at its first large `Write`. A full-duplex client gets nothing before a `Flush` or 1 MiB.", []pattern{
+	{"The response is buffered", "Until a part has been sent, a status that follows a `Write` still counts, and a panic drops what the handler has written. Over HTTP/2, the response to `HEAD` ends with the handler, and not at its first large `Write`. A forward of `HEAD` can end with a flushed header, and cancel the handler's context. A full-duplex client gets nothing before a `Flush` or 1 MiB.", []pattern{
 		{`status: fleet "500", plain "200"`, `do=error do=(write|rows|copy)`},
 		{`status: fleet "500"|body|header`, `do=panic (in|out)=recover`},
 		{`status: fleet "(broken|503)", plain "\d+"`, `do=panic method=HEAD do=(write|rows|copy)`},
@@ -140,6 +144,7 @@ var accepted = []struct {
 		{`read: fleet "failed`, `method=HEAD proto=2 do=duplex do=flush do=read`},
 		{`end`, `send=duplex do=duplex do=(write|rows|copy):\d{4} do=read`},
 		{`header: fleet [^"]*"map.*nosniff`, `(in|out)=fragile out=recover in=headers|do=declare`},
+		{`after: fleet "cancelled", plain ""`, `method=HEAD client=slow in=audit do=flush do=(write|rows|copy|file)` + forwards},
 	}},
 	{"The handler has the fleet's writer", "It ignores a status that follows a `Flush`. An `http.MaxBytesReader` inside `Handle` cannot close the connection, so its response can wait for the rest of the body.", []pattern{
 		{`log: fleet "0|header|status: fleet "200", plain "500"`, `do=flush do=(error|panic) (in|out)=(log|compress|recover)`},
@@ -164,8 +169,9 @@ var accepted = []struct {
 		{`status: fleet "503"|runs: fleet "run", plain ""`, `server=writetimeout proto=2 send=(stall|duplex)` + forwards},
 		{`end|flushed`, slow + ` proto=2` + forwards},
 		{`status: fleet "422"`, `readby proto=2 do=work do=read:` + forwards},
+		{`status: fleet "503"`, `server=writetimeout proto=2 send=trickle do=close do=work` + forwards},
 	}},
-	{"Middleware without `Unwrap` hides the server", "A `Flush` fails but fixes the status, `SetReadDeadline` can report success after a wait, and a forward can lose trailers. If middleware also recovers from panics, an aborted stream can look complete. Without `Fleet.Wrap`, the fleet cannot extend timeouts either.", []pattern{
+	{"Middleware without `Unwrap` hides the server", "A `Flush` fails but fixes the status, `SetReadDeadline` can report success after a wait, and a forward can lose trailers. If middleware also recovers from panics, an aborted stream can look complete. Without `Fleet.Wrap`, the fleet cannot extend timeouts either, and over HTTP/2 a forwarded error response of over 1 MiB can break during the upload of a wrapped body.", []pattern{
 		{`status: fleet "200", plain "500"`, `do=flush do=error ` + hides},
 		{`calls: fleet "[^"]*readby <nil>`, `do=readby wait ` + hides},
 		{`trailer`, `do=(trailer|declare) ` + hides + forwards},
@@ -173,6 +179,7 @@ var accepted = []struct {
 		{`runs: fleet ""|status: fleet "(broken|400)"`, `server fleet=(bare|nowrap) ` + hides + ` via|wait`},
 		{`end: fleet "5\.`, `server=readtimeout fleet=bare proto=2 out=hide out=maxbytes do=flush` + forwards},
 		{`header: fleet "map\[.*Sum:\[1\]`, `do=declare do=flush out=hide out=compress` + forwards},
+		{`status: fleet "broken", plain "(404|500)"`, `out=hide proto=2 fleet=(bare|nowrap) send=trickle do=(write|rows|copy|file):(1048577|13107..)$` + wraps + forwards},
 	}},
 	{"A pending read delays the handler", "Without `Fleet.Listener`, or over HTTP/2 without `Fleet.Wrap`, the fleet cannot stop a [read through middleware](#wrapped-bodies). The request waits for the client's next bytes, and gets 503 (`not applied`) at its usual limit. Closing the body can wait for those bytes too.", []pattern{
 		{`start|runs: fleet "", plain "run"`, slow + ` fleet=bare wait` + wraps},
