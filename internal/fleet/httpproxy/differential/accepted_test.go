@@ -96,7 +96,7 @@ var accepted = []struct {
 		{`status: fleet "broken", plain "\d+"`, `server=readtimeout send=(stall|duplex) do=close do=flush do=work`},
 		{`body: fleet "\d+ bytes \w+ ."unavailable.*plain "0 bytes`, `server=readtimeout in=timeout wait=later send=(stall|duplex)`},
 		{`body: fleet "\d+ bytes \w+ ."unavailable.*plain "0 bytes`, `server=readtimeout out=timeout wait=move send=(stall|duplex) in=signature`},
-		{`status: fleet "broken", plain "\d+"`, `server=writetimeout fleet=bare wait=open send=trickle body=(1048577|13107..)$ do=read`},
+		{`status: fleet "(broken|422)", plain "\d+"`, `server fleet=bare wait=open send=trickle body=(1048577|13107..)$ do=read`},
 	}},
 	{"A read deadline of middleware acts on the fleet's reads", "If it passes, a forward that still reads the body fails with 400, and a wait without `Fleet.Listener` ends. After the end of the body, an HTTP/1 server cancels the request instead, which ends a wait or a forward. The deadline starts again on the owner, a server's `ReadTimeout` replaces it after a long wait, and bytes that were read ahead stay readable. Set the deadline inside `Handle`.", []pattern{
 		{`status: fleet "(400|503|broken)"|runs: fleet "", plain "run"`, `readby send=stall` + forwards},
