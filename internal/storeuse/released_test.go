@@ -40,7 +40,8 @@ func TestFounderWritesTheReleasedChallenge(t *testing.T) {
 	eachReleasedChallenge(t, func(t *testing.T, challenged *memorySlot, cluster string) {
 		slot := new(memorySlot)
 		slot.user("notes", cluster).Mark(t.Context())
-		if err := reserveWithin(t.Context(), slot.startFounder(t.Context()), time.Second); err != errPending {
+		// The deadline lies between two of the founder's reads, which are 1 s apart.
+		if err := reserveWithin(t.Context(), slot.startFounder(t.Context()), 1500*time.Millisecond); err != errPending {
 			t.Fatalf("got %v, want %v", err, errPending)
 		}
 		if got, want := fieldsOf(t, slot), fieldsOf(t, challenged); !reflect.DeepEqual(got, want) {
