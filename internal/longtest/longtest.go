@@ -22,6 +22,16 @@ func Require(t testing.TB) {
 	}
 }
 
+// Draws returns the default number of cases of a generated test. That is all, or sample if the
+// environment has SAMPLE_TESTS=1, as in .ci/test. List such a test in .ci/heavy-tests, so that
+// .ci/run draws all of its cases.
+func Draws[N int | uint64](all, sample N) N {
+	if os.Getenv("SAMPLE_TESTS") == "1" {
+		return sample
+	}
+	return all
+}
+
 // Missed ends a test whose scenario did not occur, for example because a fault came too late
 // on a busy machine. It skips the test, or fails it if the environment has CONCLUSIVE_TESTS=1,
 // as in .ci/nightly. A test whose scenario depends on chance must try several times first.
