@@ -13,6 +13,7 @@ jobs:
       matrix:
         include: # .ci/checks/workflows compares this list and the next job with ".ci/nightly --list"
           - {part: long, minutes: 60}
+          - {part: flaky, minutes: 150}
           - {part: fuzz, minutes: 120}
           - {part: properties, minutes: 120}
           - {part: race, minutes: 150}
