@@ -7,6 +7,7 @@ import (
 	"example.com/tenure/internal/fleet/handover"
 	"example.com/tenure/internal/fleet/lifecycle"
 	"example.com/tenure/internal/fleet/load"
+	"example.com/tenure/internal/fleet/placement"
 	"example.com/tenure/internal/fleet/state"
 )
 
@@ -40,8 +41,9 @@ func (s *Tenants) Busy() (names []string) {
 
 // A delay is the series of attempts to move one tenant away from this replica. The lock guards it.
 type delay struct {
-	since, last time.Time // An attempt was first and last seen at these times.
-	to          string    // This owner was the latest target.
+	since, last time.Time        // The move was first and last seen to be wanted at these times.
+	to          string           // This owner was the latest target.
+	why         placement.Reason // The latest proposal had this reason.
 	cause       string
 }
 
@@ -51,9 +53,10 @@ func (s *Tenants) DelayedMoves(retry time.Duration) (delayed []load.Problem) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Now()
+	evens := s.table.Evens(now)
 	for t := range s.proposals.pending(s.table) {
 		to, _ := t.Proposed()
-		if to != nil && s.lookup(t.Name).IsOpen() && s.delays[t.Name] == nil {
+		if to != nil && !s.isMe(to) && s.lookup(t.Name).IsOpen() && s.delays[t.Name] == nil {
 			s.delays[t.Name] = &delay{since: now, last: now}
 		}
 	}
@@ -63,8 +66,7 @@ func (s *Tenants) DelayedMoves(retry time.Duration) (delayed []load.Problem) {
 			delete(s.delays, name)
 			continue
 		}
-		// Between attempts, the move counts as needed while its target has fewer tenants.
-		needed := d.observe(r, s.table.Tenant(name), now) || s.exceeds(s.table.Peer(d.to))
+		needed := d.observe(r, s.table.Tenant(name), now) || s.repeats(name, d, evens)
 		if needed && now.Sub(d.since) >= reportAfter {
 			delayed = append(delayed, load.Problem{Tenant: name, Since: d.since.Unix(), Cause: d.cause})
 		}
@@ -74,7 +76,7 @@ func (s *Tenants) DelayedMoves(retry time.Duration) (delayed []load.Problem) {
 
 // observe reports whether an attempt is under way, and records its target and why it waits.
 func (d *delay) observe(r *record, t *state.Tenant, now time.Time) bool {
-	to, _ := t.Proposed()
+	to, why := t.Proposed()
 	switch {
 	case r.tenancy == nil: // The tenant is being released, or reopens here.
 		return false
@@ -90,11 +92,25 @@ func (d *delay) observe(r *record, t *state.Tenant, now time.Time) bool {
 	d.last = now
 	if to != nil {
 		d.to = to.Owner
+		d.why = why
 	}
 	return true
 }
 
-// exceeds reports whether a move to another replica would even out the numbers of tenants. The caller holds the lock.
-func (s *Tenants) exceeds(other *state.Peer) bool {
-	return s.table.Takes(other) && len(s.table.Peer(s.Me).Tenants) > len(other.Tenants)+1
+// repeats reports whether a move is still needed between two attempts. The caller holds the lock.
+func (s *Tenants) repeats(name string, d *delay, evens func(tenant string, from, to *state.Peer) bool) bool {
+	me, to := s.table.Peer(s.Me), s.table.Peer(d.to)
+	follows := d.why == placement.Affinity && s.follower != nil && s.follower.steady
+	return s.table.Takes(to) && (follows || s.table.Vacates(me) != "" || evens(name, me, to))
+}
+
+// follow updates a move for affinity, because the tenant's requests have settled on the replica entry. Long
+// requests can prevent further proposals for any time, and the move is still wanted meanwhile.
+func (d *delay) follow(entry, me string, now time.Time) {
+	if entry == me {
+		d.why = ""
+		return
+	}
+	d.to = entry
+	d.last = now
 }

@@ -90,3 +90,12 @@ func (s scale) load(t *Table, p *Peer) int64 {
 
 // Weights returns a function that estimates the weight of a tenant from the summary.
 func (t *Table) Weights(now time.Time) func(*Tenant) int64 { return t.weights.current(now).of }
+
+// Evens returns a function that reports whether a tenant's move would bring the loads of two replicas
+// closer together. The summary has no weight for a light tenant, so such a tenant counts as 1.
+func (t *Table) Evens(now time.Time) func(tenant string, from, to *Peer) bool {
+	s := t.weights.current(now)
+	return func(tenant string, from, to *Peer) bool {
+		return s.load(t, from)-s.load(t, to) > cmp.Or(s.heavy[tenant], s.unit)
+	}
+}
