@@ -16,13 +16,14 @@ import (
 
 	"example.com/tenure"
 	"example.com/tenure/fleet"
+	"example.com/tenure/internal/longtest"
 )
 
 // These tests assert the promises of a move on whole fleets. Package handover tests many more draws without a planner.
 
 var (
 	firstMoveSeed = flag.Uint64("move-seed", 1, "the first seed of the drawn moves")
-	moveSeeds     = flag.Uint64("move-seeds", 6, "the number of drawn fleets in each test of moves")
+	moveSeeds     = flag.Uint64("move-seeds", longtest.Draws[uint64](6, 2), "the number of drawn fleets in each test of moves")
 )
 
 func forMoveSeeds(t *testing.T, test func(*testing.T, *rand.Rand)) {
@@ -33,7 +34,7 @@ func forMoveSeeds(t *testing.T, test func(*testing.T, *rand.Rand)) {
 	}
 }
 
-// A traffic sends writes of chosen lengths through a load balancer, none of which may fail.
+// A traffic sends writes and downloads of chosen lengths through a load balancer, none of which may fail.
 type traffic struct {
 	*world
 	ctx     context.Context
@@ -64,57 +65,100 @@ func (w *world) newTraffic(entries ...*replica) *traffic {
 
 func (tr *traffic) add(r *replica) *replica {
 	r.mux.Handle("PUT /{tenant}", r.Handle(fleet.PathValue("tenant"), func(_ http.ResponseWriter, req *http.Request, b *book) error {
-		sent, _ := time.Parse(time.RFC3339Nano, req.Header.Get("Sent"))
-		length, _ := time.ParseDuration(req.Header.Get("Length"))
-		if time.Since(sent) > 0 {
-			tr.mu.Lock()
-			tr.waits[b.tenant] = append(tr.waits[b.tenant], wait{sent, time.Now(), r})
-			tr.mu.Unlock()
-		}
-		return finish(req.Context(), length)
+		return finish(req.Context(), tr.begin(req, b))
 	}))
+	r.mux.Handle("GET /{tenant}", truncateOnAbort(r.Handle(fleet.PathValue("tenant"), func(w http.ResponseWriter, req *http.Request, b *book) error {
+		for left := tr.begin(req, b); left > 0; left -= time.Second {
+			fmt.Fprintln(w, "row")
+			w.(http.Flusher).Flush()
+			if err := finish(req.Context(), min(left, time.Second)); err != nil {
+				return err
+			}
+		}
+		_, err := fmt.Fprint(w, lastRow)
+		return err
+	})))
 	tr.mu.Lock()
 	defer tr.mu.Unlock()
 	tr.entries = append(tr.entries, r)
 	return r
 }
 
+// truncateOnAbort ends an aborted response where it is, as a server does.
+func truncateOnAbort(h http.Handler) http.HandlerFunc {
+	return func(w http.ResponseWriter, req *http.Request) {
+		defer func() {
+			if cause := recover(); cause != nil && cause != http.ErrAbortHandler {
+				panic(cause)
+			}
+		}()
+		h.ServeHTTP(w, req)
+	}
+}
+
+// begin records how long a request has waited, and returns its length.
+func (tr *traffic) begin(req *http.Request, b *book) time.Duration {
+	sent, _ := time.Parse(time.RFC3339Nano, req.Header.Get("Sent"))
+	length, _ := time.ParseDuration(req.Header.Get("Length"))
+	if time.Since(sent) > 0 {
+		tr.mu.Lock()
+		defer tr.mu.Unlock()
+		tr.waits[b.tenant] = append(tr.waits[b.tenant], wait{sent, time.Now(), b.at})
+	}
+	return length
+}
+
+// lastRow ends a complete download.
+const lastRow = "end"
+
 func (tr *traffic) write(tenant string, length time.Duration) {
-	tr.mu.Lock()
-	tr.sent++
-	entry := tr.entries[tr.sent%len(tr.entries)]
-	tr.mu.Unlock()
-	req, response := httptest.NewRequest("PUT", "/"+tenant, nil), httptest.NewRecorder()
-	req.Header.Set("Sent", time.Now().Format(time.RFC3339Nano))
-	req.Header.Set("Length", length.String())
-	entry.mux.ServeHTTP(response, req)
-	if response.Code != http.StatusOK {
+	if response := tr.request("PUT", tenant, length); response.Code != http.StatusOK {
 		tr.Errorf("a write of %v to %s got %d %s", length, tenant, response.Code, response.Body)
 	}
 }
 
-// send starts a client. next returns the length of its next write, and the time until the one after that.
-func (tr *traffic) send(tenant string, next func() (length, interval time.Duration)) {
+// download sends a read whose response begins immediately, so that no replica can repeat it.
+func (tr *traffic) download(tenant string, length time.Duration) {
+	if response := tr.request("GET", tenant, length); response.Code != http.StatusOK || !strings.HasSuffix(response.Body.String(), lastRow) {
+		tr.Errorf("a download of %v from %s got %d %q", length, tenant, response.Code, response.Body)
+	}
+}
+
+func (tr *traffic) request(method, tenant string, length time.Duration) *httptest.ResponseRecorder {
+	tr.mu.Lock()
+	tr.sent++
+	entry := tr.entries[tr.sent%len(tr.entries)]
+	tr.mu.Unlock()
+	req, response := httptest.NewRequest(method, "/"+tenant, nil), httptest.NewRecorder()
+	req.Header.Set("Sent", time.Now().Format(time.RFC3339Nano))
+	req.Header.Set("Length", length.String())
+	entry.mux.ServeHTTP(response, req)
+	return response
+}
+
+// send starts a client. next returns the length of its next request, and the time until the one after that.
+func (tr *traffic) send(tenant string, request func(string, time.Duration), next func() (length, interval time.Duration)) {
 	tr.running.Go(func() {
 		for tr.ctx.Err() == nil && !tr.Failed() {
 			length, interval := next()
-			tr.running.Go(func() { tr.write(tenant, length) })
+			tr.running.Go(func() { request(tenant, length) })
 			time.Sleep(interval)
 		}
 	})
 }
 
 func (tr *traffic) every(interval time.Duration, tenant string, length time.Duration) {
-	tr.send(tenant, func() (time.Duration, time.Duration) { return length, interval })
+	tr.send(tenant, tr.write, func() (time.Duration, time.Duration) { return length, interval })
 }
 
-// draw gives each tenant overlapping writes of up to the given length, and frequent short ones.
+// draw gives each tenant overlapping writes or downloads of up to the given length, and frequent short writes.
 func (tr *traffic) draw(random *rand.Rand, longest time.Duration) {
+	requests := []func(string, time.Duration){tr.write, tr.download}
 	for _, tenant := range tr.names {
 		own := rand.New(rand.NewPCG(random.Uint64(), 0))
 		length := min(longest, time.Duration((0.1+1.2*own.Float64())*float64(longest)))
 		varies, perLength := own.Float64(), 1+4*own.Float64()
-		tr.send(tenant, func() (time.Duration, time.Duration) {
+		tr.send(tenant, requests[own.IntN(2)], func() (time.Duration, time.Duration) {
 			interval := time.Duration(own.ExpFloat64() * float64(length) / perLength)
 			if own.Float64() < varies {
 				return time.Duration(own.Float64() * float64(length)), interval
