@@ -75,7 +75,7 @@ func (b *logBuffer) count(part string) int {
 
 func inRollout(t *testing.T, proto string, serve plainHandler, test func(*rollout)) {
 	if proto == "HTTP2" {
-		wiretest.IsolateHTTP2(t)
+		isolateHTTP2(t)
 	}
 	synctest.Test(t, func(t *testing.T) {
 		s := &rollout{service: &service{TB: t, store: holdertest.NewStore(tenure.MonotonicClock())}, network: wiretest.NewNet().Host("host")}
@@ -262,7 +262,7 @@ func TestCancelledResponses(t *testing.T) {
 		"gRPC that has its OK":      {"POST", func(w http.ResponseWriter) { rpc(w); setStatus("0")(w) }, nothing, "200 row", aborted},
 	} {
 		for event, depart := range departures {
-			for _, proto := range []string{"HTTP1", "HTTP2"} {
+			for _, proto := range drawProtocols() {
 				if event == "drain" && proto == "HTTP2" { // it cancels as a move does
 					continue
 				}

@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/http"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -92,14 +93,17 @@ func TestHandlerExtendsItsDeadlines(t *testing.T) {
 		for name, handler := range handlers {
 			for _, extends := range []bool{true, false} {
 				t.Run(fmt.Sprint(variant, " ", name, " extends=", extends), func(t *testing.T) {
-					wiretest.IsolateHTTP2(t)
+					isolateHTTP2(t)
 					synctest.Test(t, func(t *testing.T) {
+						var running sync.WaitGroup
 						s, _ := withTimeouts(t, v.protocols, func(h http.Handler) http.Handler {
 							if v.limited {
 								return http.MaxBytesHandler(h, size)
 							}
 							return h
 						}, func(w http.ResponseWriter, r *http.Request) {
+							running.Add(1)
+							defer running.Done()
 							handler(w, r, func() {
 								if control := http.NewResponseController(w); extends {
 									_ = control.SetWriteDeadline(time.Now().Add(100 * time.Second))
@@ -122,7 +126,7 @@ func TestHandlerExtendsItsDeadlines(t *testing.T) {
 								t.Errorf("through %s: %q, %v", host, body, err)
 							}
 						}
-						time.Sleep(10 * time.Minute) // until handlers that timed out return
+						running.Wait() // A handler that has timed out still runs.
 					})
 				})
 			}

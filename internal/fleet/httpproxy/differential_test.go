@@ -23,6 +23,7 @@ import (
 
 	"example.com/tenure"
 	"example.com/tenure/fleet"
+	"example.com/tenure/internal/longtest"
 )
 
 // A scenario is a request and the code that serves it. Zero fields have defaults.
@@ -280,7 +281,8 @@ func TestHopIsInvisible(t *testing.T) {
 	large := strings.Repeat("0123456789", 250_000)
 	all := requestScenarios(large)
 	maps.Copy(all, responseScenarios(large))
-	for _, mode := range []string{"default", "listener", "mutual TLS", "wrap", "HTTP/2 client", "HTTP/2 hop", "opaque transport"} {
+	modes := []string{"default", "listener", "mutual TLS", "wrap", "HTTP/2 client", "HTTP/2 hop", "opaque transport"}
+	for _, mode := range modes[:longtest.Draws(len(modes), 1)] {
 		t.Run(mode, func(t *testing.T) {
 			if testing.Short() && mode != "default" {
 				t.Skip("short mode")

@@ -94,6 +94,7 @@ func TestQueuedBodyStaysWhole(t *testing.T) {
 		"moves, above a limit": {body: "hello", limit: 3, moves: true, want: "413 "},
 	} {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
 			s := startBusy(t, c.limit)
 			to, header, got := s.owner, []string(nil), make(chan string, 1)
 			if c.forwarded {
@@ -119,6 +120,7 @@ func TestQueuedBodyStaysWhole(t *testing.T) {
 func TestQueuedBodyOfASilentClient(t *testing.T) {
 	for _, mode := range []string{"exceeds the limit", "stays silent", "gets a stream"} {
 		t.Run(mode, func(t *testing.T) {
+			t.Parallel()
 			s := newService(t)
 			s.handshake = true
 			s.configure = func(c *fleet.Config[string]) {

@@ -180,7 +180,7 @@ func (s *rollout) keepBusy() {
 func TestMoveIsLikeShutdown(t *testing.T) {
 	const signalAfter = 200 * time.Millisecond
 	for name, o := range ordinaries {
-		for _, proto := range []string{"HTTP1", "HTTP2"} {
+		for _, proto := range drawProtocols() {
 			for event, move := range map[string]func(*rollout){"cordon": (*rollout).cordon, "shutdown": func(s *rollout) { s.stop(s.old) }} {
 				t.Run(name+"/"+event+"/"+proto, func(t *testing.T) {
 					inRollout(t, proto, func(w http.ResponseWriter, r *http.Request, _ string) {

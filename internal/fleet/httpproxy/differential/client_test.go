@@ -13,6 +13,7 @@ import (
 	"net/http/httptrace"
 	"net/textproto"
 	"strconv"
+	"sync"
 	"time"
 )
 
@@ -161,9 +162,9 @@ func (w *world) attachBody(r *http.Request, invited, responded context.Context) 
 	data := content[:size]
 	switch w.get("encoding") {
 	case "gzip":
-		data = pack(data)
+		data = packedContent(size)
 	case "gzfile":
-		data = pack(pack(data))
+		data = pack(packedContent(size))
 	}
 	if w.get("encoding") != "" {
 		r.Header.Set("Content-Encoding", "gzip")
@@ -225,6 +226,19 @@ func (w *world) pauseUpload(ctx context.Context, d time.Duration, to io.Writer, 
 	}
 	<-ctx.Done()
 	return piece
+}
+
+// packedBySize has the results of packedContent.
+var packedBySize sync.Map
+
+// packedContent returns the first size bytes of the content, compressed. The draws share a few sizes.
+func packedContent(size int) []byte {
+	packed, ok := packedBySize.Load(size)
+	if !ok {
+		packed = pack(content[:size])
+		packedBySize.Store(size, packed)
+	}
+	return packed.([]byte)
 }
 
 func pack(data []byte) []byte {

@@ -21,7 +21,7 @@ import (
 
 var (
 	firstSeed = flag.Uint64("seed", 1, "the seed of the first draw")
-	draws     = flag.Uint64("draws", 0, "the number of draws (default 1000, or 100 with -short)")
+	draws     = flag.Uint64("draws", 0, "the number of draws (default 1000, or 100 with -short, or 50 with SAMPLE_TESTS=1)")
 	only      = flag.String("draw", "", "play only this draw, and print its difference")
 	always    = flag.String("with", "", "add these words to every draw")
 	shrinks   = flag.Bool("shrink", true, "shrink the draws that fail")
@@ -117,7 +117,7 @@ func TestDraws(t *testing.T) {
 	if count == 0 && testing.Short() {
 		count = 100
 	} else if count == 0 {
-		count = 1000
+		count = longtest.Draws[uint64](1000, 50)
 	}
 	for seed := *firstSeed; seed < *firstSeed+count; seed++ {
 		d := newDraw(seed).with(strings.Fields(*always))

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"example.com/tenure/internal/longtest"
 )
 
 // Since lockingGo, net/http needs the lock of a body with Expect to send a header.
@@ -53,7 +55,10 @@ var (
 func TestRequestEndsOnceItsClientHasLeft(t *testing.T) {
 	routes := []string{"via=other", "via=heir wait=move", "wait=open"}
 	requests := []string{"", "proto=2", "expect=100", "expect=mixed tls=client", "expect=100 out=hide"}
-	for _, d := range combine([]string{"body=2000 frame=chunked send=half client=tires"}, routes, servers, requests, wrappers, responses) {
+	all := combine([]string{"body=2000 frame=chunked send=half client=tires"}, routes, servers, requests, wrappers, responses)
+	// The sample has every 11th draw. That step divides the length of no list, so every choice occurs.
+	for i := 0; i < len(all); i += longtest.Draws(1, 11) {
+		d := all[i]
 		got := play(t, d, (*world).startFleet)
 		if got.returned > tireAfter+lateness || strings.Contains(got.seen["overlap"], "never returns") {
 			t.Errorf("-draw '%v': the request still runs after its client has left", d)
