@@ -35,7 +35,7 @@ const (
 
 // forSeeds runs a test in virtual time for each seed, and reports whether no seed was filtered out.
 func forSeeds(t *testing.T, test func(t *testing.T, seed int, random *rand.Rand)) (all bool) {
-	seeds := 10
+	seeds := longtest.Draws(10, 5)
 	switch {
 	case testing.Short():
 		seeds = 4

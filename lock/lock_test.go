@@ -14,10 +14,14 @@ import (
 	"example.com/tenure/holder"
 	"example.com/tenure/holder/holdertest"
 	"example.com/tenure/internal/leaktest"
+	"example.com/tenure/internal/longtest"
 	"example.com/tenure/lock"
 )
 
-func TestMain(m *testing.M) { leaktest.Main(m) }
+func TestMain(m *testing.M) {
+	longtest.RelaxGC()
+	leaktest.Main(m)
+}
 
 const ttl = 10 * time.Second
 

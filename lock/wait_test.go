@@ -19,6 +19,7 @@ import (
 	"example.com/tenure/client"
 	"example.com/tenure/holder"
 	"example.com/tenure/holder/holdertest"
+	"example.com/tenure/internal/longtest"
 	"example.com/tenure/lock"
 )
 
@@ -194,7 +195,7 @@ func TestManyWaitersDoNotFloodTheLog(t *testing.T) {
 			}
 			var log logBuffer
 			locks := lock.New(newHolder(t, store, log.logger()))
-			for i := range 10_000 {
+			for i := range longtest.Draws(10_000, 1000) {
 				go locks.Lock(t.Context(), fmt.Sprint(i%keys))
 			}
 			time.Sleep(3 * time.Minute)
