@@ -6,9 +6,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"example.com/tenure/internal/longtest"
 )
 
-var depth = flag.Int("disturbances", 3, "the most disturbances in an interleaving")
+var depth = flag.Int("disturbances", longtest.Draws(3, 2), "the most disturbances in an interleaving")
 
 // A search visits every world that can follow a first one.
 type search struct {
