@@ -105,6 +105,7 @@ func TestReadme(t *testing.T) {
 // It copies the standard output to the file ~/output.
 const readmeShell = `export GOMODCACHE=$(go env GOMODCACHE) GOCACHE=$(go env GOCACHE) GOENV=$(go env GOENV)
 export XDG_CONFIG_HOME=${XDG_CONFIG_HOME:-~/.config}
+mkdir -p go/pkg && cp -r "$(go env GOPATH)/pkg/sumdb" go/pkg || true
 export HOME=$PWD GOPATH=$PWD/go GOBIN=
 exec > >(tee ~/output)
 stop() {

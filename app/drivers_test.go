@@ -32,14 +32,16 @@ func TestWithSQLite(t *testing.T) {
 	}
 
 	ctx := t.Context()
+	var timeout time.Duration // The inner tests end first, so that they print their goroutines.
 	if deadline, ok := t.Deadline(); ok {
+		timeout = time.Until(deadline) * 3 / 4
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithDeadline(ctx, deadline.Add(-5*time.Second))
 		defer cancel()
 	}
 	// The driver takes longer to compile and to vet than the tests take to run. These settings are
 	// those of .ci/goflags, and .ci/checks/lint runs vet.
-	cmd := exec.CommandContext(ctx, "go", "test", "-C", module, "-count", "1", "-parallel", "8",
+	cmd := exec.CommandContext(ctx, "go", "test", "-C", module, "-count", "1", "-parallel", "8", "-timeout", timeout.String(),
 		"-vet=off", "-gcflags=modernc.org/...=-dwarf=false -l", "./apptest")
 	cmd.Env = append([]string{"GOGC=300"}, os.Environ()...)
 	if testing.Verbose() {

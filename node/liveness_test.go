@@ -11,13 +11,14 @@ import (
 	"testing"
 	"time"
 
+	"example.com/tenure/internal/longtest"
 	"example.com/tenure/jepsen-lite/virtual"
 	"example.com/tenure/node"
 )
 
 var (
 	firstLossSeed = flag.Uint64("loss-seed", 1, "the first seed of TestMajorityKeepsGranting")
-	lossSeeds     = flag.Uint64("loss-seeds", 40, "the number of seeds in TestMajorityKeepsGranting")
+	lossSeeds     = flag.Uint64("loss-seeds", longtest.Draws[uint64](40, 8), "the number of seeds in TestMajorityKeepsGranting")
 )
 
 // TestMajorityKeepsGranting checks that a bare majority grants a key soon after any single fault. It

@@ -7,6 +7,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
+	longtest.RealFiles()
 	longtest.RelaxGC()
 	m.Run()
 }

@@ -70,6 +70,14 @@ func OneCPU() {
 	}
 }
 
+// RealFiles puts temporary files back into their default directory if .ci/test has moved them
+// into memory. It is for the TestMain of a package that tests what a disk does.
+func RealFiles() {
+	if os.Getenv("TMPDIR") == "/dev/shm" {
+		os.Unsetenv("TMPDIR")
+	}
+}
+
 // RelaxGC lets the heap grow further between collections, which saves a fifth of a
 // simulation's CPU time. It is for TestMain. The variable GOGC still overrides it.
 func RelaxGC() {

@@ -168,8 +168,17 @@ func readArchive(name string) (entries []entry, err error) {
 		if err != nil {
 			return nil, err
 		}
-		entries = append(entries, entry{header, bytes.Clone(bytes.TrimRight(content.Bytes(), "\x00"))})
+		entries = append(entries, entry{header, bytes.Clone(trimZeros(content.Bytes()))})
 	}
+}
+
+// trimZeros removes the trailing zeros. A log segment has megabytes of them, so it removes whole blocks first.
+func trimZeros(b []byte) []byte {
+	var zeros [4096]byte
+	for bytes.HasSuffix(b, zeros[:]) {
+		b = b[:len(b)-len(zeros)]
+	}
+	return bytes.TrimRight(b, "\x00")
 }
 
 func (e entry) isBelow(pattern string) bool {

@@ -13,9 +13,10 @@ import (
 	"time"
 
 	"example.com/tenure/internal/httpapi"
+	"example.com/tenure/internal/longtest"
 )
 
-var formations = flag.Uint64("formations", 12, "the number of random fleets in TestEveryFleetFormsOneCluster")
+var formations = flag.Uint64("formations", longtest.Draws[uint64](12, 3), "the number of random fleets in TestEveryFleetFormsOneCluster")
 
 // Each subtest's name is its random seed, so -run replays its choices. The lab also checks that the
 // owners of one key never overlap, and that their epochs rise.

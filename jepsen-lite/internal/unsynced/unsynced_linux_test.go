@@ -11,6 +11,11 @@ import (
 	"example.com/tenure/internal/longtest"
 )
 
+func TestMain(m *testing.M) {
+	longtest.RealFiles()
+	m.Run()
+}
+
 func must(t *testing.T, errs ...error) {
 	t.Helper()
 	for _, err := range errs {

@@ -8,6 +8,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
+	longtest.RealFiles()
 	longtest.RelaxGC()
 	leaktest.Main(m)
 }
