@@ -42,4 +42,13 @@ func (n *Net) Disconnect(a, b string, spare []string) {
 	})
 }
 
+// DisconnectOnly is like [Net.Disconnect], but resets only the listed connections.
+func (n *Net) DisconnectOnly(a, b string, conns []string) {
+	n.between(a, b, nil, func(c *connection) {
+		if slices.Contains(conns, c.name()) {
+			c.reset()
+		}
+	})
+}
+
 func (c *connection) name() string { return ends(c.near.RemoteAddr(), c.near.LocalAddr()) }

@@ -1,7 +1,9 @@
 package relay_test
 
 import (
+	"errors"
 	"io"
+	"syscall"
 	"testing"
 	"time"
 )
@@ -43,5 +45,32 @@ func TestInterceptHoldsOneConnection(t *testing.T) {
 	p.send(writer, "w")
 	if got, err := read(store); got != "w" {
 		t.Errorf("after stop, it carried %q, %v", got, err)
+	}
+}
+
+func TestDisconnectOnlyLosesAHeldMessage(t *testing.T) {
+	p := newPair(t)
+	held := make(chan string)
+	released := make(chan struct{})
+	p.net.Intercept("a", "b", func(conn string, data []byte) {
+		if string(data) == "w" {
+			held <- conn
+			<-released
+		}
+	})
+	writer, store := p.connect()
+	holder, lock := p.connect()
+	p.send(writer, "w")
+	p.net.DisconnectOnly("a", "b", []string{<-held})
+	close(released)
+	p.send(holder, "l")
+	store.SetDeadline(time.Now().Add(time.Minute))
+	lock.SetDeadline(time.Now().Add(time.Minute))
+	data := make([]byte, 1)
+	if n, err := store.Read(data); n > 0 || !errors.Is(err, syscall.ECONNRESET) {
+		t.Errorf("the listed connection carried %q with the error %v, want a reset", data[:n], err)
+	}
+	if n, err := lock.Read(data); string(data[:n]) != "l" {
+		t.Errorf("the other connection carried %q, %v", data[:n], err)
 	}
 }
