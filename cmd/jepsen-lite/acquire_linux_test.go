@@ -16,6 +16,7 @@ import (
 
 	"example.com/tenure/internal/longtest"
 	"example.com/tenure/jepsen-lite/plan"
+	"example.com/tenure/jepsen-lite/report"
 )
 
 func init() {
@@ -177,26 +178,48 @@ func TestFaultsInAnAcquire(t *testing.T) {
 	} {
 		t.Run(c.scenario+" "+c.behavior, func(t *testing.T) {
 			t.Parallel()
-			p := &plan.Plan{
-				Version: 9, Arena: plan.Fleet, Replicas: 3, Keys: 1, Names: []string{"work"}, Aimed: []string{c.scenario},
-				TTL: plan.Duration(queueTTL), Safety: plan.Duration(time.Second), Available: plan.Duration(4 * queueTTL),
-			}
-			path := filepath.Join(t.TempDir(), "plan.json")
-			if err := p.WriteFile(path); err != nil {
-				t.Fatal(err)
-			}
-			for range 3 { // On a busy machine, a fault can miss its moment.
-				code, out, _ := runWorker(t, "STORE={relay:store} exec test-jobs {relay:db} "+c.behavior, "--plan", path, "--ttl", queueTTL.String(),
-					"--work", `starting (\S+)`, "--done", `finished (\S+)`, "--server", "db=test-queue {addr}", "--server", "store=test-queue {addr}")
-				t.Log(out)
-				switch {
-				case c.cause == "" && code == exitValid, c.cause != "" && code == exitViolation && strings.Contains(out, c.cause):
-					return
-				case code != exitValid && code != exitUnknown:
-					t.Fatalf("exit code %d, want the cause %q", code, c.cause)
-				}
-			}
-			longtest.Missed(t, "three runs were inconclusive, or missed the mistake")
+			playScenario(t, 9, c.scenario, c.behavior, c.cause)
 		})
 	}
+}
+
+// These programs connect for each request, which the report of a valid run must say.
+func TestLostAcquire(t *testing.T) {
+	longtest.Require(t)
+	t.Parallel()
+	for behavior, cause := range map[string]string{"waits": "", "polls": "", "leaks": "its entry still blocks the lock"} {
+		t.Run(behavior, func(t *testing.T) {
+			t.Parallel()
+			dir := playScenario(t, 10, plan.LostAcquire, behavior, cause)
+			page, err := os.ReadFile(filepath.Join(dir, report.HTMLFile))
+			if cause == "" && !strings.Contains(string(page), "its entry in a queue: the replicas seem to connect for each acquire") {
+				t.Errorf("the report does not list the scenario as not tested (error %v)", err)
+			}
+		})
+	}
+}
+
+// playScenario runs one scenario against [testJobs], and returns the run's directory. The run must name the cause, or be valid if that is empty.
+func playScenario(t *testing.T, version int, scenario, behavior, cause string) string {
+	p := &plan.Plan{
+		Version: version, Arena: plan.Fleet, Replicas: 3, Keys: 1, Names: []string{"work"}, Aimed: []string{scenario},
+		TTL: plan.Duration(queueTTL), Safety: plan.Duration(time.Second), Available: plan.Duration(4 * queueTTL),
+	}
+	path := filepath.Join(t.TempDir(), "plan.json")
+	if err := p.WriteFile(path); err != nil {
+		t.Fatal(err)
+	}
+	for range 3 { // On a busy machine, a fault can miss its moment.
+		code, out, dir := runWorker(t, "STORE={relay:store} exec test-jobs {relay:db} "+behavior, "--plan", path, "--ttl", queueTTL.String(),
+			"--work", `starting (\S+)`, "--done", `finished (\S+)`, "--server", "db=test-queue {addr}", "--server", "store=test-queue {addr}")
+		t.Log(out)
+		switch {
+		case cause == "" && code == exitValid, cause != "" && code == exitViolation && strings.Contains(out, cause):
+			return dir
+		case code != exitValid && code != exitUnknown:
+			t.Fatalf("exit code %d, want the cause %q", code, cause)
+		}
+	}
+	longtest.Missed(t, "three runs were inconclusive, or missed the mistake")
+	return ""
 }

@@ -124,7 +124,7 @@ func (a *Arena) aim(ctx context.Context, p *plan.Plan) error {
 			m.rec.write(history.Event{Kind: history.Note, F: history.Achieved, Msg: name})
 		}
 	}
-	for _, step := range []string{plan.Waiters, lostGrant, plan.AcquireCrash, lateExtension, plan.LateGrant} {
+	for _, step := range []string{plan.Waiters, lostGrant, plan.LostAcquire, plan.AcquireCrash, lateExtension, plan.LateGrant} {
 		m.noteStep(step)
 	}
 	m.noteHolds()

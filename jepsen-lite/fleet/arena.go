@@ -372,6 +372,8 @@ func (a *Arena) suits(p *plan.Plan) error {
 		return invalid("aimed", plan.ServerOutage, "used with --server or Config.Servers, and not be turned off")
 	case a.cfg.Done == nil && (slices.Contains(p.Aimed, plan.Waiters) || slices.Contains(p.Aimed, plan.LateGrant)):
 		return invalid("aimed", plan.Waiters+" or "+plan.LateGrant, "used with --done or Config.Done")
+	case a.cfg.Done == nil && slices.Contains(p.Aimed, plan.LostAcquire):
+		return invalid("aimed", plan.LostAcquire, "used with --done or Config.Done")
 	case p.PowerLoss != a.cfg.PowerLoss:
 		return invalid("power_loss", p.PowerLoss, "that of the fleet, %t", a.cfg.PowerLoss)
 	case !slices.Equal(p.Names, a.cfg.Keys):

@@ -78,11 +78,16 @@ func (f *follower) begin(r Replica) {
 
 func (f *follower) follow(ctx context.Context) {
 	for nemesis.Sleep(ctx, pollTime) {
-		f.mu.Lock()
-		for name, t := range f.tails {
-			f.scan(name, t)
-		}
-		f.mu.Unlock()
+		f.poll()
+	}
+}
+
+// poll records the new lines of all logs.
+func (f *follower) poll() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for name, t := range f.tails {
+		f.scan(name, t)
 	}
 }
 
@@ -243,6 +248,21 @@ func (f *follower) isRunning(start history.Event) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.running && f.byKey[soleKey].last.T == start.T
+}
+
+// startedAgain reports whether the replica of a job has started a later one. It first reads the logs.
+func (f *follower) startedAgain(start history.Event) bool {
+	f.poll()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.byKey[soleKey].seen[start.Node] > start.Sent
+}
+
+// startCount returns the number of jobs that have started.
+func (f *follower) startCount() int {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.byKey[soleKey].lines
 }
 
 // lastLength returns how long a recent job took.

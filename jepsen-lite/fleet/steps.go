@@ -24,6 +24,7 @@ var stepSubjects = map[string]string{
 
 	plan.Waiters:      "a waiter that takes the lock after its session has expired",
 	lostGrant:         "a failed acquire that blocks the lock",
+	plan.LostAcquire:  "a failed acquire that leaves its entry in a queue",
 	plan.AcquireCrash: "a kill between two steps of an acquire",
 	plan.LateGrant:    "a job that starts on an expired grant",
 	lateExtension:     "a job that starts on an expired renewal",

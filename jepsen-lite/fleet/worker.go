@@ -115,6 +115,8 @@ func (w *worker) play(ctx context.Context, t *attempt) error {
 		return err
 	case plan.Waiters:
 		return w.disturbWaiters(ctx, t)
+	case plan.LostAcquire:
+		return w.loseAcquires(ctx, t)
 	case plan.LateGrant:
 		return w.delayGrants(ctx, t)
 	case plan.ServerOutage:

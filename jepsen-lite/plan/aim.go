@@ -57,6 +57,8 @@ const ServerRestart = "server-restart"
 const (
 	// Waiters lets the sessions of the replicas that wait for a job expire, and then loses the response that grants the lock.
 	Waiters = "waiters"
+	// LostAcquire loses the response to the first request of an acquire, and then to the second, while the replica keeps its session.
+	LostAcquire = "lost-acquire"
 	// AcquireCrash kills the owner, and then each standby between two steps of its acquire.
 	AcquireCrash = "acquire-crash"
 	// ServerOutage is like [ServerRestart], but the server stays down for 1.5 TTLs.
@@ -114,6 +116,7 @@ var scenarios = []scenario{
 	{name: ServerRestart, ttls: 1, optional: true},
 	{name: ServerOutage, ttls: 2, optional: true},
 	{name: Waiters, ttls: 4, optional: true},
+	{name: LostAcquire, ttls: 3, optional: true},
 	{name: AcquireCrash, ttls: 3, optional: true},
 	{name: LateGrant, ttls: 4, optional: true},
 }
@@ -173,6 +176,10 @@ func (d *drawing) aim() {
 		p.Aimed = append(p.Aimed, Scale)
 	}
 	p.Safety = Duration(max(total-p.AimedTime(), total/4, time.Second))
+	// This scenario comes on top of the duration, so that it takes no time from the random faults.
+	if i := slices.Index(p.Aimed, Waiters); i >= 0 && slices.Contains(d.service.Can, Reset) {
+		p.Aimed = slices.Insert(p.Aimed, i+1, LostAcquire)
+	}
 }
 
 // acquireScenarios returns the scenarios that hold an acquire in a relay. A plan has each of them once.
@@ -287,6 +294,9 @@ func (p *Plan) Needs() []string {
 	}
 	if slices.Contains(p.Aimed, AcquireCrash) && !slices.Contains(needs, KillHolder) {
 		needs = append(needs, KillHolder)
+	}
+	if slices.Contains(p.Aimed, LostAcquire) && !slices.Contains(needs, Reset) {
+		needs = append(needs, Reset)
 	}
 	return needs
 }

@@ -69,7 +69,7 @@ func TestPlansThatDisturbAnAcquire(t *testing.T) {
 		want     string // These are the last scenarios.
 	}{
 		{plan.Service{Can: all, Relays: relays}, 30 * time.Second, "lost-session acquire-crash rollout"},
-		{plan.Service{Can: all, Relays: relays, Jobs: true}, 30 * time.Second, "lost-session waiters acquire-crash rollout"},
+		{plan.Service{Can: all, Relays: relays, Jobs: true}, 30 * time.Second, "lost-session waiters lost-acquire acquire-crash rollout"},
 		{plan.Service{Can: all, Jobs: true}, 30 * time.Second, "crash late-renewal rollout late-write"},
 		{plan.Service{Can: all, Relays: relays, Jobs: true}, 10 * time.Second, "late-write overlap"},
 		{plan.Service{Can: all, Relays: relays, Jobs: true, LateGrants: true}, 10 * time.Second, "late-write late-grant overlap"},
@@ -81,6 +81,46 @@ func TestPlansThatDisturbAnAcquire(t *testing.T) {
 		if got := strings.Join(p.Aimed, " "); !strings.HasSuffix(got, c.want) || p.Validate() != nil {
 			t.Errorf("%+v: got %q, %v", c, got, p.Validate())
 		}
+	}
+}
+
+// The scenario joins waiters once if resets are selected, and takes no time from the rest of the plan.
+func TestPlansWithALostAcquire(t *testing.T) {
+	for seed := range uint64(512) {
+		has := func(bit int) bool { return seed>>bit&1 == 1 }
+		s := &plan.Service{
+			Replicas: 3, Keys: []string{"k"}, TTL: 2 * time.Second, Available: time.Minute, Aimed: true,
+			Can: []string{plan.KillHolder, plan.PauseHolder}, Jobs: has(0), Upgrade: has(1), LateGrants: has(0) && has(2),
+		}
+		if has(3) {
+			s.Can = append(s.Can, plan.Reset)
+		}
+		if has(4) {
+			s.Can = append(s.Can, plan.Partition)
+		}
+		if has(5) {
+			s.Relays = []string{"db"}
+		}
+		if has(6) {
+			s.Replicas = 1
+		}
+		duration := []time.Duration{10 * time.Second, 30 * time.Second, time.Minute, 10 * time.Minute}[seed>>7]
+		p := plan.Draw(seed, plan.Options{Safety: duration, Service: s})
+		rest := *p
+		rest.Aimed = slices.DeleteFunc(slices.Clone(p.Aimed), func(name string) bool { return name == plan.LostAcquire })
+		want := 0
+		if slices.Contains(p.Aimed, plan.Waiters) && has(3) {
+			want = 1
+		}
+		if len(p.Aimed)-len(rest.Aimed) != want || (p.Version == 10) != (want == 1) || p.Validate() != nil {
+			t.Errorf("seed %d: version %d, scenarios %q, error %v", seed, p.Version, p.Aimed, p.Validate())
+		}
+		if random := max(duration-rest.AimedTime(), duration/4); s.Replicas > 1 && time.Duration(p.Safety) != random {
+			t.Errorf("seed %d: the random faults last %v, want %v", seed, p.Safety, random)
+		}
+	}
+	if needs := (&plan.Plan{Aimed: []string{plan.LostAcquire}}).Needs(); !slices.Equal(needs, []string{plan.Reset}) {
+		t.Errorf("the scenario needs %q, want a reset", needs)
 	}
 }
 
@@ -137,7 +177,8 @@ func TestEditedPlansGetUsefulErrors(t *testing.T) {
 		{`["store"]`, `["r2"]`, `invalid relays "r2"`},
 		{"r1>store", "r1>cache", "invalid faults[0].targets"},
 		{`"version": 2`, `"version": 1`, "invalid version 1: must be 2"},
-		{`"version": 2`, `"version": 10`, "invalid version 10: must be from 1 to 9"},
+		{`"version": 2`, `"version": 11`, "invalid version 11: must be from 1 to 10"},
+		{`["crash"]`, `["lost-acquire"]`, "invalid version 2: must be 10 in a plan with lost-acquire"},
 		{`["crash"]`, `["waiters"]`, "invalid version 2: must be 9 in a plan with waiters"},
 		{`["crash"]`, `["server-restart"]`, "invalid version 2: must be 8 in a plan with server-restart"},
 		{`["crash"]`, `["command"]`, "invalid version 2: must be 7 in a plan with command"},

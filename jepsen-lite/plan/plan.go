@@ -13,7 +13,7 @@ import (
 // one with [LostResponse], [LostSession] or [NoInbound] has version 3, one with [Conditions]
 // has version 4, one with [Rollout], [Upgrade], [Rollback] or [Scale] has version 5, one with
 // [Plan.PowerLoss] has version 6, one with [Command] has version 7, one with [ServerRestart] has version 8,
-// and one with [Waiters], [AcquireCrash], [ServerOutage] or [LateGrant] has version 9.
+// one with [Waiters], [AcquireCrash], [ServerOutage] or [LateGrant] has version 9, and one with [LostAcquire] has version 10.
 const Version = 1
 
 // A Plan is what is to happen in a run.

@@ -4,12 +4,12 @@ import "slices"
 
 // newestVersion is the newest plan format. A plan has the oldest version that fits it, so that
 // earlier releases can run it.
-const newestVersion = 9
+const newestVersion = 10
 
 // scenarioVersions has the scenarios that need a later version than aimedVersion.
 var scenarioVersions = map[string]int{
 	LostResponse: 3, LostSession: 3, Rollout: 5, Upgrade: 5, Rollback: 5, Scale: 5, Command: 7, ServerRestart: 8,
-	Waiters: 9, AcquireCrash: 9, ServerOutage: 9, LateGrant: 9,
+	Waiters: 9, AcquireCrash: 9, ServerOutage: 9, LateGrant: 9, LostAcquire: 10,
 }
 
 // neededVersion returns the highest version that a scenario or fault kind of the plan needs,

@@ -55,6 +55,7 @@ var ruleCauses = map[string]string{
 // stallCauses has the likely cause of work that does not resume after a scenario.
 var stallCauses = map[string]string{
 	plan.Waiters:      "an acquire that failed has left the lock blocked.\nAfter an error, release the lock, or stop renewing its session.",
+	plan.LostAcquire:  "an acquire lost a response, and its entry still blocks the lock.\nAfter an error, find and remove that entry, or end its session.",
 	plan.AcquireCrash: "a replica died in its acquire, and left a lock without an expiry.\nSet the lock and its TTL in one atomic step.",
 	plan.ServerOutage: "the replicas gave up after a series of errors, or retry too rarely.\nRetry until the server responds, and limit the delay between tries.",
 }
