@@ -28,6 +28,7 @@ import argparse
 import contextlib
 import itertools
 import os
+import random
 import socket
 import threading
 import time
@@ -116,7 +117,7 @@ def take_turns(redis: Redis, args: argparse.Namespace) -> None:
                     redis.call(*release)
         except OSError:
             pass
-        time.sleep(0.05)
+        time.sleep(random.uniform(0.25, 0.75) if args.random_pauses else 0.05)
 
 
 def wait_in_queue(redis: Redis, ttl_ms: int, period: float, bug: str) -> None:
@@ -207,6 +208,7 @@ def main() -> None:
     parser.add_argument("--queue", action="store_true")
     parser.add_argument("--check-grant", action="store_true")
     parser.add_argument("--mixed", action="store_true", help="every third job is empty")
+    parser.add_argument("--random-pauses", action="store_true", help="wait 0.25 to 0.75 s before each acquire")
     parser.add_argument("--timeout", type=float, default=0, help="seconds for a request")
     args = parser.parse_args()
     redis = Redis(args.redis, args.timeout or args.ttl_ms / 4000)
