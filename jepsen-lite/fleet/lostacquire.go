@@ -24,7 +24,7 @@ const (
 const (
 	errShortJobs   = inapplicable("no job ran long enough to watch the requests after its end")
 	errNothingLost = inapplicable("no response was lost, because none came through a relay soon after a job, or the replica started its next job first")
-	errRedials     = inapplicable("the replicas seem to connect for each acquire, so the lost responses may have been those of a handshake")
+	errRedials     = inapplicable("the replicas seem to connect for each acquire, so a lost response can be that of a handshake")
 )
 
 // loseAcquires is the scenario [plan.LostAcquire].
@@ -35,7 +35,11 @@ func (w *worker) loseAcquires(ctx context.Context, t *attempt) error {
 			t.aimer.steps.add(plan.LostAcquire, errShortJobs)
 			return nil
 		}
-		t.aimer.steps.add(plan.LostAcquire, w.loseStep(ctx, t, job, passes))
+		missed := w.loseStep(ctx, t, job, passes)
+		if t.traits.redials {
+			missed = errRedials
+		}
+		t.aimer.steps.add(plan.LostAcquire, missed)
 		if err := w.awaitTurn(ctx, t, job); err != nil {
 			return err
 		}
@@ -57,7 +61,7 @@ func (w *worker) loseStep(ctx context.Context, t *attempt, job history.Event, pa
 	if !tr.holdsAny() {
 		return errNothingLost
 	}
-	redials := t.traits.redials || t.fleet.relays.Made() > connections
+	redials := t.fleet.relays.Made() > connections // Long jobs hide this from the study before the first fault.
 
 	// A response that has passed may have been a grant. This fault excuses the job that then starts late.
 	t.noteUntilHealed(plan.Partition, links(servers, victim))
@@ -65,50 +69,14 @@ func (w *worker) loseStep(ctx context.Context, t *attempt, job history.Event, pa
 	if until(ctx, t.ttl*2/5, func() bool { return w.startedAgain(job) }) {
 		return errNothingLost // A reset could free the lock of the new job.
 	}
-	tr.open()
-	held, _ := tr.caught()
 	t.noteUntilHealed(plan.Reset, links(victim, servers))
 	for _, server := range servers {
-		t.fleet.relays.DisconnectOnly(job.Node, server, held)
+		t.fleet.relays.DisconnectOnly(job.Node, server, tr.unanswered())
 	}
 	if redials {
 		return errRedials
 	}
 	return nil
-}
-
-// trapAcquire sets a trap for the responses between a job and the next job of its replica. The trap passes the
-// response to the release, and a number of further responses on each connection.
-func (w *worker) trapAcquire(t *attempt, job history.Event, servers []string, passes int) *trap {
-	// These maps have the number of each connection's latest request and response, either of which
-	// can arrive in several pieces. The release has the number 0.
-	requests := make(map[string]int)
-	responses := make(map[string]int)
-	var mu sync.Mutex
-	tr := t.newTrap()
-	t.watch(tr, links(servers, []string{job.Node}), func(conn string, _ []byte) {
-		mu.Lock()
-		responses[conn] = requests[conn]
-		holds := responses[conn] > passes
-		mu.Unlock()
-		if holds && !w.startedAgain(job) {
-			tr.hold(conn, "")
-		}
-	})
-	t.watch(tr, links([]string{job.Node}, servers), func(conn string, _ []byte) {
-		w.poll() // The release follows the job's last line sooner than the next regular poll.
-		if w.isRunning(job) {
-			return
-		}
-		mu.Lock()
-		defer mu.Unlock()
-		ended := job.Sent + w.lastLength()
-		if len(requests) == 0 && w.rec.now()-ended < releaseTime {
-			responses[conn] = -1
-		}
-		requests[conn] = responses[conn] + 1
-	})
-	return tr
 }
 
 // awaitTurn ends the attempt's faults, and waits until the replica of a job has started another one, or as many
@@ -124,4 +92,65 @@ func (w *worker) awaitTurn(ctx context.Context, t *attempt, job history.Event) e
 		}
 	}
 	return nil
+}
+
+// An acquireTrap holds the responses between a job and the next job of its replica. It passes the
+// response to the release, and a number of further responses on each connection.
+type acquireTrap struct {
+	*trap
+	worker *worker
+	job    history.Event
+	passes int
+
+	// These maps have the number of each connection's latest request and response, either of which
+	// can arrive in several pieces. The release has the number 0.
+	counting            sync.Mutex
+	requests, responses map[string]int
+}
+
+func (w *worker) trapAcquire(t *attempt, job history.Event, servers []string, passes int) *acquireTrap {
+	tr := &acquireTrap{
+		trap: t.newTrap(), worker: w, job: job, passes: passes,
+		requests: make(map[string]int), responses: make(map[string]int),
+	}
+	t.watch(tr.trap, links(servers, []string{job.Node}), tr.seeResponse)
+	t.watch(tr.trap, links([]string{job.Node}, servers), tr.seeRequest)
+	return tr
+}
+
+func (tr *acquireTrap) seeRequest(conn string, _ []byte) {
+	w := tr.worker
+	w.poll() // The release follows the job's last line sooner than the next regular poll.
+	if w.isRunning(tr.job) {
+		return
+	}
+	ended := tr.job.Sent + w.lastLength()
+	tr.counting.Lock()
+	defer tr.counting.Unlock()
+	if len(tr.requests) == 0 && w.rec.now()-ended < releaseTime {
+		tr.responses[conn] = -1
+	}
+	tr.requests[conn] = tr.responses[conn] + 1
+}
+
+func (tr *acquireTrap) seeResponse(conn string, _ []byte) {
+	tr.counting.Lock()
+	number := tr.requests[conn]
+	tr.responses[conn] = number
+	tr.counting.Unlock()
+	if number > tr.passes && !tr.worker.startedAgain(tr.job) {
+		tr.hold(conn, "")
+	}
+}
+
+// unanswered returns the connections whose response the trap holds, or will hold when the server sends it.
+func (tr *acquireTrap) unanswered() (conns []string) {
+	tr.counting.Lock()
+	defer tr.counting.Unlock()
+	for conn, number := range tr.requests {
+		if number > tr.passes {
+			conns = append(conns, conn)
+		}
+	}
+	return conns
 }

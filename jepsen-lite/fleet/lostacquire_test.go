@@ -207,6 +207,22 @@ func TestLostAcquireSparesAReplicaThatStartsAJob(t *testing.T) {
 	})
 }
 
+// A server may respond to an acquire only when the lock is free, and a connection whose response has passed may hold the lock.
+func TestLostAcquireResetsOnlyUnansweredConnections(t *testing.T) {
+	onStage(t, func(s *stage) {
+		s.act("r1", "", "start 25ms")
+		tr := s.worker.trapAcquire(s.try, s.worker.lastStart(), []string{"db"}, 1)
+		defer tr.release()
+		s.act("r1", "released", "end release")
+		s.act("r1", "granted", "lock")
+		s.act("r1", "waiting", "read")
+		s.send("r1", "db", "waiting")
+		if got := tr.unanswered(); !slices.Equal(got, []string{"waiting"}) {
+			s.t.Errorf("the connections %q would be reset, want only the waiting one", got)
+		}
+	})
+}
+
 // The second attempt passes the grant, and then holds a query. The checker excuses the late job only
 // if the history shows that the replica's responses were held.
 func TestLostAcquireRecordsThatAJobMayStartLate(t *testing.T) {
