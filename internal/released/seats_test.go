@@ -44,6 +44,7 @@ func eachSeatedSince(t *testing.T, version, name string, test func(context.Conte
 		t.Run(release+"/"+name, func(t *testing.T) {
 			dir := filepath.Join(released.Extract(t, release, "seats"), "seats", name)
 			synctest.Test(t, func(t *testing.T) {
+				t.Cleanup(func() { time.Sleep(time.Minute) }) // A dial of http.Transport can outlive its replica.
 				f := &seatedFleet{T: t, release: release, dir: dir, network: virtual.NewNet(1)}
 				readJSON(t, filepath.Join(dir, "status.json"), f)
 				readJSON(t, filepath.Join(dir, "lease.json"), &f.lease)
