@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"io"
 	"os"
 	osexec "os/exec"
 	"os/signal"
@@ -108,9 +109,10 @@ func startCluster(t interface{ Fatalf(string, ...any) }, args, env []string) *de
 	broken := time.AfterFunc(testPatience, func() { _ = cmd.Process.Kill() })
 	defer broken.Stop()
 	var ready greeting
-	if err := json.NewDecoder(stdout).Decode(&ready); err != nil {
+	var printed bytes.Buffer // With -o json, an error is also an object on the standard output.
+	if err := json.NewDecoder(io.TeeReader(stdout, &printed)).Decode(&ready); err != nil || len(ready.Addrs) == 0 {
 		_ = cmd.Wait()
-		t.Fatalf("tenure dev is not ready: %v\n%s", err, p.stderr)
+		t.Fatalf("tenure dev is not ready: %v\n%s%s", err, &printed, p.stderr)
 	}
 	p.addrs = ready.Addrs
 	return p
