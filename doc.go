@@ -7,6 +7,7 @@
 // choose three voters among themselves. Choose the package by what you have:
 //
 //   - For a lock or a leader, [example.com/tenure/embedded] provides leases with one call.
+//   - For writes to your own SQL database, [example.com/tenure/sqlfence] refuses those of a former owner.
 //   - For an existing service or worker, [example.com/tenure/service] gives each tenant or
 //     partition an owner, forwards requests to it, and moves it gracefully.
 //   - For a new service, [example.com/tenure/app] adds a SQLite database per tenant.

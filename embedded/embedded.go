@@ -15,7 +15,9 @@
 // use package [example.com/tenure/service].
 //
 // On Linux, a replica that restarts in its directory after a crash releases its predecessor's
-// leases one margin later, so the other replicas need not wait for the TTL.
+// leases one margin later, so the other replicas need not wait for the TTL. For that purpose,
+// [Open] turns on a process-wide table of lease owners, and opens two file descriptors, which every
+// subprocess inherits until [Replica.Close].
 //
 // Go does not favor the node's goroutines. If a majority of the replicas can be busy
 // computing at the same time, run the node in a child process of the same binary:

@@ -18,8 +18,8 @@
 // Instead of seeds, [Options.Peers] can name fixed voters, and [Options.Cluster] standalone nodes.
 //
 // [Start] turns on a table of the process's lease owners, with which a restarted replica releases
-// the leases of its predecessor. On Linux, it also leaves two file descriptors open that every
-// subprocess inherits. Neither is undone by [Replica.Close].
+// the leases of its predecessor. That table outlives [Replica.Close]. On Linux, Start also opens two
+// file descriptors, which every subprocess inherits until Close.
 package service
 
 import (

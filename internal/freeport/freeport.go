@@ -24,6 +24,8 @@ var marks sync.Map
 
 // Take returns n addresses of loopback at which nobody listens, and which no other call of it
 // on this host returns before release is called, or this process ends.
+//
+// Released versions of the module bench call Take, so its import path and signature must not change.
 func Take(n int) (addrs []string, release func(), err error) {
 	var taken []net.Listener
 	release = func() {
