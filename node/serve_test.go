@@ -77,6 +77,7 @@ func TestInvalidCommandsAreRefusedAndSpoilNothing(t *testing.T) {
 		c := newCluster(t, 1)
 		ctx := within(t, 20*time.Second)
 		n := c.leader()
+		synctest.Wait() // A node that has just become ready still commits entries, each of which changes the checksum.
 		before := n.Status()
 		ask := func(key, owner, id string, ttl, wait time.Duration) error {
 			_, err := acquire(ctx, n, key, owner, id, ttl, wait)
